@@ -100,15 +100,20 @@ where
         })?;
         let clouds = read_file(Some(path.clone()))?;
         let secure = read_file(beside.or_else(|| find_file("secure", read_variable("OS_CLIENT_SECURE_FILE"))))?;
-        let layers: Vec<&Section> = [&clouds, &secure].into_iter().filter_map(|file| file.find(name)).collect();
+        let own = clouds.find(name).with_context(|| format!("cannot read {}", path.display()))?;
+        let layers: Vec<Section> =
+            own.into_iter().chain(secure.find(name).context("cannot read secure.yaml")?).collect();
         if layers.is_empty() {
             bail!("{} has no cloud {name:?}, only {:?}", path.display(), clouds.list_names());
         }
         let mut section = Section::default();
         if let Some(profile) = layers.iter().rev().find_map(|layer| layer.options.get("profile")) {
-            section = read_file(find_file("clouds-public", None))?.find(profile).cloned().unwrap_or_default();
+            section = read_file(find_file("clouds-public", None))?
+                .find(profile)
+                .context("cannot read clouds-public.yaml")?
+                .unwrap_or_default();
         }
-        layers.into_iter().for_each(|layer| section.override_with(layer));
+        layers.iter().for_each(|layer| section.override_with(layer));
         Cloud::resolve(format!("the cloud {name:?} of {}", path.display()), section, &environment)
     }
 
@@ -224,7 +229,10 @@ where
 
     /// The file of the certificates to trust.
     pub fn find_cacert(&self) -> Option<PathBuf> {
-        let named = self.get("cacert").map(str::to_owned).or_else(|| read_variable("REQUESTS_CA_BUNDLE"))?;
+        // OpenStack's clients also accept a file as the value of `verify`.
+        let verified_with = self.get("verify").filter(|value| world::boolean::parse(value).is_none());
+        let named =
+            verified_with.or(self.get("cacert")).map(str::to_owned).or_else(|| read_variable("REQUESTS_CA_BUNDLE"))?;
         Some(expand_path(&named))
     }
 }

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::marker::PhantomData;
 
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{self, IgnoredAny, MapAccess, Visitor};
+use serde::de::{self, DeserializeSeed, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_saphyr::DuplicateKeyPolicy;
@@ -40,32 +41,87 @@ pub struct SyntaxError {
     line: u64,
 }
 
-/// The clouds of one file.
-#[derive(Default, Deserialize)]
+/// The clouds of one file. Only the settings of a cloud that is used must have the right types.
+#[derive(Default)]
 pub struct CloudsFile {
+    text: String,
+    names: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Outline {
     #[serde(alias = "public-clouds")]
-    clouds: Option<BTreeMap<String, Option<Section>>>,
+    clouds: Option<BTreeMap<String, IgnoredAny>>,
+}
+
+fn read<'de, S: DeserializeSeed<'de>>(text: &'de str, seed: S) -> Result<S::Value, SyntaxError> {
+    // The last duplicate wins in Python. A tag is the start of an unquoted password, which would be lost.
+    let options = serde_saphyr::options! {
+        duplicate_keys: DuplicateKeyPolicy::LastWins,
+        reject_unsupported_tags: true,
+        // Any number of clouds may share one anchor. The other limits bound the expansion.
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
+    };
+    serde_saphyr::with_deserializer_from_str_with_options(text, options, |deserializer| seed.deserialize(deserializer))
+        .map_err(|error| SyntaxError { line: error.location().map_or(1, |at| at.line()) })
 }
 
 impl CloudsFile {
     /// Parses YAML or JSON.
     pub fn parse(text: &str) -> Result<CloudsFile, SyntaxError> {
-        // The last duplicate wins in Python. A tag is the start of an unquoted password, which would be lost.
-        let options =
-            serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins, reject_unsupported_tags: true };
-        let parsed = serde_saphyr::from_str_with_options::<Option<CloudsFile>>(text, options);
-        let file = parsed.map_err(|error| SyntaxError { line: error.location().map_or(1, |at| at.line()) })?;
-        Ok(file.unwrap_or_default())
+        let outline = read(text, PhantomData::<Option<Outline>>)?;
+        let names = outline.and_then(|outline| outline.clouds).unwrap_or_default().into_keys().collect();
+        Ok(CloudsFile { text: text.to_owned(), names })
     }
 
     /// The settings of the cloud `name`.
-    pub fn find(&self, name: &str) -> Option<&Section> {
-        self.clouds.as_ref()?.get(name)?.as_ref()
+    pub fn find(&self, name: &str) -> Result<Option<Section>, SyntaxError> {
+        if !self.names.iter().any(|known| known == name) {
+            return Ok(None);
+        }
+        read(&self.text, Selector { name, is_in_clouds: false })
     }
 
     /// The names of all clouds.
     pub fn list_names(&self) -> Vec<&String> {
-        self.clouds.iter().flat_map(BTreeMap::keys).collect()
+        self.names.iter().collect()
+    }
+}
+
+/// Reads one cloud of a file, and skips everything else.
+#[derive(Clone, Copy)]
+struct Selector<'a> {
+    name: &'a str,
+    is_in_clouds: bool,
+}
+
+impl<'de> DeserializeSeed<'de> for Selector<'_> {
+    type Value = Option<Section>;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Option<Section>, D::Error> {
+        deserializer.deserialize_map(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Selector<'_> {
+    type Value = Option<Section>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a mapping")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Option<Section>, A::Error> {
+        let mut found = None;
+        while let Some(key) = map.next_key::<String>()? {
+            if self.is_in_clouds && key == self.name {
+                found = map.next_value()?;
+            } else if !self.is_in_clouds && ["clouds", "public-clouds"].contains(&key.as_str()) {
+                found = map.next_value_seed(Selector { is_in_clouds: true, ..self })?;
+            } else {
+                map.next_value::<IgnoredAny>()?;
+            }
+        }
+        Ok(found)
     }
 }
 

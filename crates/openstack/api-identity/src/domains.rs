@@ -46,6 +46,8 @@ impl Resource for Domain {
 }
 
 impl Listable for Domain {
+    const NAMES: Option<NameOf> = Some(NameOf::Domain);
+
     fn source(reader: &Reader<'_>, query: &Query<'_, Domain>) -> Result<Source, DecodeError> {
         Ok(match (query.exact("id"), query.exact("name")) {
             (Some(id), _) => Source::One(Some(id.to_owned())),

@@ -50,6 +50,8 @@ impl Resource for Group {
 }
 
 impl Listable for Group {
+    const NAMES: Option<NameOf> = Some(NameOf::Group);
+
     fn source(reader: &Reader<'_>, query: &Query<'_, Group>) -> Result<Source, DecodeError> {
         named_in_domain(reader, query, (NameOf::Group, GROUPS))
     }

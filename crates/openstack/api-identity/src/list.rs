@@ -11,6 +11,7 @@ use api::{Fault, Json, Parameters, QueryParams, RequestCx};
 use identity::Identity;
 use identity::index::Term;
 use identity::record::NameOf;
+use identity::spelling;
 use serde_json::{Value, json};
 use store::list_index::Search;
 use store::{DecodeError, Reader, Record};
@@ -22,6 +23,9 @@ pub(crate) use store::Source;
 
 /// A stored resource that can be listed.
 pub(crate) trait Listable: Resource + Record {
+    /// Set if a filter by name also finds the only spelling in another case.
+    const NAMES: Option<NameOf> = None;
+
     /// The candidate records. Filters are applied afterwards, so a superset is fine.
     fn source(_reader: &Reader<'_>, _query: &Query<'_, Self>) -> Result<Source, DecodeError> {
         Ok(Source::All)
@@ -195,13 +199,26 @@ pub(crate) async fn table_where<T: Listable, P: Parameters>(
     params: &QueryParams<P>,
     only: Option<(&'static str, &str)>,
 ) -> Result<Json<Value>, Fault> {
+    let stored_name;
     let mut query = Query::<T>::of(params)?;
     if let Some((name, expected)) = only {
         let field = T::field(name).expect("a list is restricted by an attribute that it shows");
         // The first filter selects the source.
         query.filters.insert(0, Filter { field, comparison: "", expected });
     }
-    let found = cloud.query(|reader| Ok(query.page_request.read(&Table { reader, query: &query }))).await??;
+    let mut found = cloud.query(|reader| Ok(query.page_request.read(&Table { reader, query: &query }))).await??;
+    let is_empty = match &found {
+        PageEntries::Page(page) => page.as_ref().is_none_or(|page| page.entries.is_empty()),
+        PageEntries::All(all) => all.is_empty(),
+    };
+    if let Some((kind, name)) = T::NAMES.zip(query.exact("name")).filter(|_| is_empty) {
+        stored_name = cloud.query(|reader| Ok(spelling::find(reader, kind, query.exact("domain_id"), name)?)).await?;
+        if let Some(stored) = stored_name.as_deref().filter(|stored| *stored != name) {
+            let is_respelled = |filter: &&mut Filter<'_, T>| filter.field.name == "name" && filter.expected == name;
+            query.filters.iter_mut().filter(is_respelled).for_each(|filter| filter.expected = stored);
+            found = cloud.query(|reader| Ok(query.page_request.read(&Table { reader, query: &query }))).await??;
+        }
+    }
     let found = match found {
         PageEntries::Page(page) => {
             PageEntries::Page(page.map(|ResultPage { entries, more }| ResultPage { entries: erase_all(entries), more }))

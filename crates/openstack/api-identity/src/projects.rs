@@ -59,6 +59,8 @@ impl Resource for Project {
 }
 
 impl Listable for Project {
+    const NAMES: Option<NameOf> = Some(NameOf::Project);
+
     fn source(reader: &Reader<'_>, query: &Query<'_, Project>) -> Result<Source, DecodeError> {
         match (query.exact("name"), query.exact("parent_id")) {
             (None, Some(parent)) => Ok(Source::Term(PROJECTS, Term::Parent(parent).text())),

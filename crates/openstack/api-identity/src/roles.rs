@@ -46,6 +46,8 @@ impl Resource for Role {
 }
 
 impl Listable for Role {
+    const NAMES: Option<NameOf> = Some(NameOf::Role);
+
     fn source(reader: &Reader<'_>, query: &Query<'_, Role>) -> Result<Source, DecodeError> {
         let domain = match query.exact("domain_id") {
             None => "",

@@ -111,7 +111,9 @@ async fn log_in_with_bearer(
         let record = sso.find_provider(&provider_id, &protocol).await?;
         let provider = sso.providers.open(&record)?;
         let claims = provider.verify_bearer(bearer).await?;
-        sso.issue(Assertion { provider: &record, protocol: &protocol, claims: &claims }).await
+        // Only access tokens have a scope.
+        let is_partial = !claims.contains_key("scope");
+        sso.issue(Assertion { provider: &record, protocol: &protocol, claims: &claims, is_partial }).await
     };
     let (token, verified) = login.await.map_err(|error| error.report(&cx, &provider_id))?;
     let (headers, body) = token_response(&sso.identity, &cx, &verified, &[]).await?;

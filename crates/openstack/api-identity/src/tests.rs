@@ -224,6 +224,22 @@ async fn user_lifecycle() {
 }
 
 #[tokio::test]
+async fn names_match_in_another_case_if_only_one_does() {
+    let cloud = cloud().await;
+    let admin = cloud.admin().await;
+    let project = cloud.create(&admin, "/projects", "project", json!({ "name": "Shop" })).await;
+    let user = cloud.create(&admin, "/users", "user", json!({ "name": "Kim.Lee", "password": "Secret-1" })).await;
+    let member = cloud.role(&admin, "Member").await;
+    cloud.check(&admin, &format!("PUT /projects/{project}/users/{user}/roles/{member}"), Value::Null, 204).await;
+    let token = cloud.check("", "POST /auth/tokens", login("kim.lee", "Secret-1", "shop"), 201).await;
+    assert_eq!([&token["token"]["user"]["id"], &token["token"]["project"]["id"]], [&json!(user), &json!(project)]);
+
+    cloud.create(&admin, "/users", "user", json!({ "name": "KIM.LEE", "password": "Secret-1" })).await;
+    cloud.check("", "POST /auth/tokens", login("kim.lee", "Secret-1", "shop"), 401).await;
+    cloud.check("", "POST /auth/tokens", login("Kim.Lee", "Secret-1", "shop"), 201).await;
+}
+
+#[tokio::test]
 async fn roles_take_effect_through_groups_and_other_roles() {
     let cloud = cloud().await;
     let admin = cloud.admin().await;

@@ -69,6 +69,8 @@ impl Resource for User {
 }
 
 impl Listable for User {
+    const NAMES: Option<NameOf> = Some(NameOf::User);
+
     fn source(reader: &Reader<'_>, query: &Query<'_, User>) -> Result<Source, DecodeError> {
         match (query.get("idp_id"), query.get("unique_id")) {
             (Some(provider), Some(id)) => Ok(Source::One(NameOf::FederatedUser.find(reader, provider, id)?)),

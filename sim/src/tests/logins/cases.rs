@@ -254,7 +254,12 @@ impl Client {
 
     async fn present(&self, claims: Value) -> Result<(), FederationError> {
         let provider: IdentityProvider = self.identity.get("provider", PROVIDER).await?;
-        let assertion = Assertion { provider: &provider, protocol: PROTOCOL, claims: claims.as_object().unwrap() };
+        let assertion = Assertion {
+            provider: &provider,
+            protocol: PROTOCOL,
+            claims: claims.as_object().unwrap(),
+            is_partial: false,
+        };
         let (token, _) = Federation::new(&self.identity).login(assertion).await?;
         self.tokens.lock().push(token);
         Ok(())

@@ -6,7 +6,7 @@ use super::*;
 
 fn resolve(text: &str, variables: &[(&str, &str)]) -> anyhow::Result<Cloud> {
     let environment = variables.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let section = CloudsFile::parse(text)?.find("prod").cloned().unwrap();
+    let section = CloudsFile::parse(text)?.find("prod")?.unwrap();
     Cloud::resolve("prod".to_owned(), section, &environment)
 }
 
@@ -30,6 +30,16 @@ fn syntax_error_names_the_line_but_no_secret() {
         let error = format!("{:#}", resolve(&write_file(password), &[]).err().expect(password));
         assert!(error.starts_with("line 5 ") && !error.contains("secret"), "{password}: {error}");
     }
+}
+
+#[test]
+fn other_clouds_do_not_matter() {
+    let shared: String = (0..300).map(|number| format!("  cloud-{number}:\n    <<: *base\n")).collect();
+    let odd = "  text: none\n  listed:\n    regions: RegionOne\n    auth: {password: [a]}\n";
+    let text = format!("base: &base\n  verify: ca.crt\n{}    <<: *base\n{shared}{odd}", write_file("007"));
+    let cloud = resolve(&text, &[]).unwrap();
+    assert_eq!(cloud.get("password"), Some("007"));
+    assert_eq!(cloud.find_cacert(), Some("ca.crt".into()));
 }
 
 #[test]

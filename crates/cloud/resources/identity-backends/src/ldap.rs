@@ -2,7 +2,7 @@
 //!
 //! - [`Directories`]: the handle, with this process's memory of each directory. `schedule`: its background tasks.
 //! - `sync`: one pass. `absence`: the users and groups that a list lacks. `login`: one person.
-//! - `detect`, `diagnose`: answers for operators.
+//! - `detect`, `diagnose`, `known_ids`: answers for operators. `enabling`: a group of the enabled users.
 //! - `session`: searches and failover. `lookup`: the searches for one person.
 //! - `entry`, `dn`, `person`, `groups`: from entries to users and groups, pure.
 //! - `protocol`: the interface to a server; `client` and `transport` implement it.
@@ -15,9 +15,11 @@ mod detect;
 mod diagnose;
 mod directories;
 pub mod dn;
+mod enabling;
 mod entry;
 mod error;
 mod groups;
+mod known_ids;
 mod login;
 mod lookup;
 mod person;
@@ -36,5 +38,6 @@ pub use diagnose::Diagnosis;
 pub use directories::Directories;
 pub use error::{LdapError, Refusal, ServerError, ServerFailure};
 pub use identity::directory::Counts;
+pub use known_ids::{EntryKind, IdComparison, KnownEntries};
 pub use report::{SyncMode, SyncReport};
 pub use transport::read_message;

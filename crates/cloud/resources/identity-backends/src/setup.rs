@@ -12,6 +12,7 @@
 
 mod access;
 mod error;
+mod identities;
 mod ldap;
 mod neighbours;
 mod policy;

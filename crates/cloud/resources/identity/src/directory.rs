@@ -17,5 +17,5 @@ mod steps;
 
 pub use content::{Baseline, DirectoryGroup, DirectoryUser, Snapshot, strip_qualifier};
 pub use mirror::{ConfigWatch, Counts, Mirror, MirrorError};
-pub use options::{LdapOptions, SettingsError};
-pub use settings::{Aliases, EnabledRule, EntrySchema, LdapSettings, ServerUrl};
+pub use options::{LdapOptions, NESTING, SettingsError};
+pub use settings::{Aliases, EnabledRule, EnablingGroup, EntrySchema, LdapSettings, ServerUrl};

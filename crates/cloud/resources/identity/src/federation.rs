@@ -24,7 +24,7 @@ use crate::error::Error;
 use crate::index::AUTHORIZATIONS;
 use crate::login::LoginError;
 use crate::login::external::issue_federated;
-use crate::mapping::{Claims, MappedIdentity, UserType};
+use crate::mapping::{Claims, Evaluation, MappedIdentity, Mismatch, UserType};
 use crate::ops::federated_ids::UNIQUE_ID_BYTES_MAX;
 use crate::password::Busy;
 use crate::record::{Authorization, FederatedLogin, IdentityProvider, User};
@@ -35,6 +35,8 @@ use crate::{authorization, keys};
 pub use self::error::{FederationError, Refusal};
 pub use self::preview::{Preview, PreviewRole, preview_roles};
 
+/// The beginning of the names of the personal projects that generated mappings create.
+pub const PERSONAL_PREFIX: &str = "user-";
 /// How often a login yields to concurrent ones that undo its steps.
 const SETBACKS_MAX: u32 = 6;
 /// The unit of the random pause after a setback, which lasts up to 255 of them.
@@ -49,6 +51,8 @@ pub struct Assertion<'a> {
     pub protocol: &'a str,
     /// The claims.
     pub claims: &'a Map<String, Value>,
+    /// Whether the provider may have further claims: those of an ID token come without the user info.
+    pub is_partial: bool,
 }
 
 impl Assertion<'_> {
@@ -119,9 +123,11 @@ impl<'a> Federation<'a> {
             }
         };
         let mapping = self.identity.view.read(find_mapping).await??;
-        let result = mapping.compile().map_err(Error::from)?.evaluate(&claims).result;
+        let Evaluation { rules, result } = mapping.compile().map_err(Error::from)?.evaluate(&claims);
+        let lacks_claim = rules.iter().any(|rule| matches!(rule.mismatch, Some(Mismatch::MissingClaim { .. })));
+        let is_conclusive = !(assertion.is_partial && lacks_claim);
         // A person who has lost the last mapped group matches no rule, and must lose that group here too.
-        if result.is_err() && !assertion.subject().is_empty() {
+        if result.is_err() && is_conclusive && !assertion.subject().is_empty() {
             let term = assertion.to_login().subject_term(assertion.subject());
             while self.identity.change(|reader| plan_withdrawal(reader, &term)).await? {}
         }

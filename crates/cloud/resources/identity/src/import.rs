@@ -10,6 +10,7 @@ mod access;
 mod accounts;
 mod credentials;
 mod draft;
+pub mod holders;
 pub mod prune;
 
 use store::{Reader, Record, Txn};

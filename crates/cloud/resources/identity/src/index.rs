@@ -22,7 +22,7 @@ pub const USERS: &str = "identity.user";
 pub const GROUPS: &str = "identity.group";
 /// Roles by owning domain. Global roles are under the domain "".
 pub const ROLES: &str = "identity.role";
-/// Identity providers by domain, and by their remote ids as names.
+/// Identity providers by domain, and by their remote ids.
 pub(crate) const PROVIDERS: &str = "identity.provider";
 /// Identity providers by the id of the key that encrypts their client's secret.
 pub const PROVIDERS_BY_KEY: &str = "identity.provider.secrets-key";
@@ -106,8 +106,10 @@ fn terms_of(trust: &Trust) -> Vec<String> {
 /// There is no term for a name within a domain: [`NameOf::find`](crate::record::NameOf::find) needs no index.
 #[derive(Clone, Copy, Debug)]
 pub enum Term<'a> {
-    /// The name.
+    /// The name, in any letter case.
     Name(&'a str),
+    /// A remote id of an identity provider.
+    RemoteId(&'a str),
     /// The id of the domain.
     Domain(&'a str),
     /// The id of a project's parent: another project, or its domain.
@@ -120,7 +122,8 @@ impl Term<'_> {
     /// The term's text.
     pub fn text(&self) -> String {
         match self {
-            Term::Name(name) => format!("n:{name}"),
+            Term::Name(name) => format!("n:{}", name.to_lowercase()),
+            Term::RemoteId(id) => format!("r:{id}"),
             Term::Domain(domain) => format!("d:{domain}"),
             Term::Parent(parent) => format!("p:{parent}"),
             Term::Provider(provider) => format!("i:{provider}"),
@@ -156,7 +159,7 @@ pub fn indexes() -> Vec<Index> {
         }),
         Index::new(PROVIDERS, IdentityProvider::TABLE, |_, bytes| {
             terms(bytes, |it: &IdentityProvider| {
-                let remote_ids = it.remote_ids.iter().map(|id| Term::Name(id).text());
+                let remote_ids = it.remote_ids.iter().map(|id| Term::RemoteId(id).text());
                 remote_ids.chain([Term::Domain(it.domain.as_str()).text()]).collect()
             })
         }),

@@ -20,7 +20,7 @@
 //! - [`signing`]: this process's signing key. [`keys`]: all public keys, and their rotation.
 //! - `generation`: revocation by counters. `key_clock`, `clock_watch`: expiry that a wrong clock cannot undo.
 //! - [`token`]: token encoding, pure. [`password`]: argon2id on dedicated threads.
-//! - [`signature`]: verifies requests signed with stored credentials, pure.
+//! - [`signature`]: verifies requests signed with stored credentials, pure. [`spelling`]: names in another letter case.
 //!
 //! Deliberately absent: HTTP, JSON, and policy: callers ask [`auth::Caller`] for roles and scope, and decide.
 
@@ -62,6 +62,7 @@ pub mod rights;
 mod service;
 pub mod signature;
 pub mod signing;
+pub mod spelling;
 pub mod token;
 mod totp;
 mod trust;

@@ -45,7 +45,7 @@ fn find_project(reader: &Reader<'_>, text: &str) -> Result<ProjectId, UndoError>
     }
     if let Some((domain, name)) = text.split_once('/') {
         let domain = NameOf::domain(reader, domain)?.unwrap_or_else(|| domain.to_owned());
-        found.extend(NameOf::Project.find_record::<Project>(reader, &domain, name)?);
+        found.extend(identity::spelling::find_record::<Project>(reader, NameOf::Project, &domain, name)?);
     }
     if found.is_empty() {
         found = project::find_deleted(reader, text)?;

@@ -119,7 +119,9 @@ async fn finish(
             error_description: get(&params.pairs, "error_description"),
         };
         let claims = CodeFlow { provider: &provider, public_url, secret }.finish(response).await?;
-        let (token, _) = sso.issue(Assertion { provider: &record, protocol: &login.protocol, claims: &claims }).await?;
+        let (token, _) = sso
+            .issue(Assertion { provider: &record, protocol: &login.protocol, claims: &claims, is_partial: false })
+            .await?;
         Ok(match &login.target {
             Target::Dashboard(url) => page::post_token(url, &token),
             Target::Console(path) => {

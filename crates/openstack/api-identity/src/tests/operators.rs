@@ -73,7 +73,12 @@ impl Fixture {
     async fn log_in_through(&self, id: &str) -> Option<String> {
         let provider = self.cloud.identity.get::<IdentityProvider>(IdentityProvider::KIND, id).await.unwrap();
         let claims = json!({ "sub": "sam", "iss": "https://issuer.test" });
-        let assertion = Assertion { provider: &provider, protocol: "openid", claims: claims.as_object().unwrap() };
+        let assertion = Assertion {
+            provider: &provider,
+            protocol: "openid",
+            claims: claims.as_object().unwrap(),
+            is_partial: false,
+        };
         Box::pin(Federation::new(&self.cloud.identity).login(assertion)).await.ok().map(|(token, _)| token)
     }
 }

@@ -131,6 +131,14 @@ impl Directories {
             return Err(LdapError::NoUsers { base: users.tree, filter: users.filter, attributes });
         }
         let mut warnings: Vec<_> = failover.failures.iter().map(ToString::to_string).collect();
+        let rule = &settings.enabled;
+        let disables_by_default = rule.mask == 0 && world::boolean::is_true(&rule.default) == rule.is_inverted;
+        if let Some(attribute) = rule.attribute.as_ref().filter(|_| disables_by_default) {
+            warnings.push(format!(
+                "every user without the attribute {attribute} is disabled. To enable them, set user_enabled_default={}",
+                !rule.is_inverted
+            ));
+        }
         if !survey.has_groups {
             let groups = &settings.groups;
             warnings.push(format!(

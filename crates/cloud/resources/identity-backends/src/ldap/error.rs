@@ -169,7 +169,7 @@ pub enum Refusal {
     #[error("the entry has no usable attribute {0}. Add it, let the bind account read it, or choose another attribute")]
     MissingAttribute(String),
     /// The account is disabled or has expired.
-    #[error("the account is disabled by its attribute {0}. Enable it in the directory")]
+    #[error("the account is disabled by the attribute {0}. Enable it in the directory")]
     Disabled(String),
     /// A user of another source has the name.
     #[error("a local user of the domain has this name, and takes precedence. Rename the local user")]

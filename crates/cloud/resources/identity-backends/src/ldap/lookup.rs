@@ -11,7 +11,7 @@ use super::error::{Refusal, ServerError, code};
 use super::person::{AccountState, Person};
 use super::protocol::{Search, match_value};
 use super::session::Session;
-use super::{dn, groups};
+use super::{dn, enabling, groups};
 
 /// Longer names are not sent to the directory.
 const TYPED_BYTES_MAX: usize = 1024;
@@ -95,10 +95,14 @@ impl Lookup<'_> {
             [entry] => entry,
             [first, second, ..] => return Ok(Err(Refusal::Ambiguous(vec![first.dn.clone(), second.dn.clone()]))),
         };
-        Ok(match self.find_twin(self.session.select_users(), &settings.users, entry).await? {
-            Some(twin) => Err(Refusal::Ambiguous(vec![entry.dn.clone(), twin])),
-            None => Person::parse(entry, &self.domain.id, settings, &self.session.world.time()),
-        })
+        if let Some(twin) = self.find_twin(self.session.select_users(), &settings.users, entry).await? {
+            return Ok(Err(Refusal::Ambiguous(vec![entry.dn.clone(), twin])));
+        }
+        let mut person = Person::parse(entry, &self.domain.id, settings, &self.session.world.time());
+        if let Ok(person) = &mut person {
+            enabling::check_one(&mut self.session, person).await?;
+        }
+        Ok(person)
     }
 
     /// The DN of another entry with the same id, whose roles `entry` would obtain.

@@ -23,15 +23,22 @@ const FAILURE_TIME: &str = "pwdFailureTime";
 /// The expiry of a Unix account, in days since 1970.
 const SHADOW_EXPIRE: &str = "shadowExpire";
 const SECONDS_PER_DAY: i64 = 86_400;
+/// Expiries as a generalized time: of FreeIPA and MIT Kerberos, OpenLDAP's password policy, and eDirectory.
+const END_TIMES: [&str; 3] = ["krbPrincipalExpiration", "pwdEndTime", "loginExpirationTime"];
+/// The lock of eDirectory.
+const LOGIN_DISABLED: &str = "loginDisabled";
 
 /// The attributes to request for a user. No password attribute is among them.
 pub(super) fn list_attributes(settings: &LdapSettings) -> Vec<String> {
-    let state = [ACCOUNT_CONTROL, ACCOUNT_EXPIRES, ACCOUNT_LOCK, LOCKED_TIME, FAILURE_TIME, SHADOW_EXPIRE];
+    let state =
+        [ACCOUNT_CONTROL, ACCOUNT_EXPIRES, ACCOUNT_LOCK, LOCKED_TIME, FAILURE_TIME, SHADOW_EXPIRE, LOGIN_DISABLED];
     let mut names = vec![settings.users.id.clone(), settings.users.name.clone()];
     names.extend(
         [&settings.mail, &settings.users.description, &settings.enabled.attribute].into_iter().flatten().cloned(),
     );
-    names.extend(["uid", SID, PRIMARY_GROUP].into_iter().chain(state).chain(MODIFIED).map(str::to_owned));
+    names.extend(
+        ["uid", SID, PRIMARY_GROUP].into_iter().chain(state).chain(END_TIMES).chain(MODIFIED).map(str::to_owned),
+    );
     names.sort_by_key(|name| name.to_ascii_lowercase());
     names.dedup_by_key(|name| name.to_ascii_lowercase());
     names
@@ -119,19 +126,29 @@ fn find_lock(entry: &Entry) -> Option<&'static str> {
     let locks = [
         (ACCOUNT_CONTROL, entry.number(ACCOUNT_CONTROL).is_some_and(|flags| flags & ACCOUNT_DISABLED != 0)),
         (ACCOUNT_LOCK, entry.text(ACCOUNT_LOCK).is_some_and(world::boolean::is_true)),
+        (LOGIN_DISABLED, entry.text(LOGIN_DISABLED).is_some_and(world::boolean::is_true)),
         (LOCKED_TIME, entry.text(LOCKED_TIME).is_some_and(is_manual)),
     ];
     locks.into_iter().find_map(|(attribute, is_locked)| is_locked.then_some(attribute))
 }
 
-/// The attribute by which the account has expired at `now`. In both, 0 and -1 mean never.
+/// The attribute by which the account has expired at `now`. As a number, 0 and -1 mean never.
 fn find_expiry(entry: &Entry, now: Wall) -> Option<&'static str> {
     let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let read = |attribute: &str| entry.number(attribute).filter(|value| *value > 0);
     if read(ACCOUNT_EXPIRES).is_some_and(|ticks| ticks / TICKS_PER_SECOND - SECONDS_FROM_1601_TO_1970 <= now) {
         return Some(ACCOUNT_EXPIRES);
     }
-    read(SHADOW_EXPIRE).is_some_and(|day| day <= now / SECONDS_PER_DAY).then_some(SHADOW_EXPIRE)
+    if read(SHADOW_EXPIRE).is_some_and(|day| day <= now / SECONDS_PER_DAY) {
+        return Some(SHADOW_EXPIRE);
+    }
+    END_TIMES.into_iter().find(|name| entry.text(name).and_then(parse_time).is_some_and(|end| end > 0 && end <= now))
+}
+
+/// The seconds since 1970 of a generalized time. Servers store these attributes in UTC.
+fn parse_time(text: &str) -> Option<i64> {
+    let format = time::macros::format_description!("[year][month][day][hour][minute][second]");
+    Some(time::PrimitiveDateTime::parse(text.get(..14)?, format).ok()?.assume_utc().unix_timestamp())
 }
 
 fn apply_rule(entry: &Entry, rule: &EnabledRule) -> AccountState {
@@ -144,5 +161,9 @@ fn apply_rule(entry: &Entry, rule: &EnabledRule) -> AccountState {
         Ok(number) => (number != 0) != rule.is_inverted,
         Err(_) => world::boolean::is_true(value) != rule.is_inverted,
     };
-    if is_enabled { AccountState::Enabled } else { AccountState::Disabled(attribute.clone()) }
+    match entry.text(attribute) {
+        _ if is_enabled => AccountState::Enabled,
+        Some(_) => AccountState::Disabled(attribute.clone()),
+        None => AccountState::Disabled(format!("{attribute}, which is absent, so user_enabled_default applies")),
+    }
 }

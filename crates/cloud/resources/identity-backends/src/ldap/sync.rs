@@ -11,6 +11,7 @@ use world::{Mono, blocking};
 
 use super::absence::Absences;
 use super::directories::Directories;
+use super::enabling;
 use super::error::{LdapError, ServerError};
 use super::groups::Listing;
 use super::lookup::Lookup;
@@ -108,6 +109,8 @@ impl Pass<'_> {
         if let Err(error) = absences.investigate(&mut lookup, baseline, &mut listing).await {
             report.problems.push(format!("the search for missing entries on {} has failed: {error}", report.server));
         }
+        lookup.session.renew(READ_SPAN);
+        report.problems.extend(enabling::check_all(&mut lookup.session, listing.people.values_mut()).await?);
         if absences.omitted > 0 {
             let count = absences.omitted;
             report

@@ -65,6 +65,8 @@ pub struct Provider {
     waiting: WaitLimit,
     /// Whether the token endpoint has refused the client at the last call.
     is_client_refused: AtomicBool,
+    /// The redirect URI of the last code that was redeemed, for the check of a refused client.
+    redirect_uri: parking_lot::Mutex<String>,
 }
 
 impl Provider {
@@ -80,6 +82,7 @@ impl Provider {
             cache,
             waiting: WaitLimit::default(),
             is_client_refused: AtomicBool::new(false),
+            redirect_uri: parking_lot::Mutex::default(),
         })
     }
 
@@ -181,9 +184,10 @@ impl Provider {
         }
     }
 
-    /// Checks the client id and secret, by redeeming a code that does not exist.
-    pub async fn check_client(&self) -> Result<(), OidcError> {
-        let form = [("grant_type", "authorization_code"), ("code", "check"), ("redirect_uri", "https://localhost/")];
+    /// Checks the client id and secret, by redeeming a code that does not exist. Authentik reports an unknown
+    /// `redirect_uri` as an invalid client.
+    pub async fn check_client(&self, redirect_uri: &str) -> Result<(), OidcError> {
+        let form = [("grant_type", "authorization_code"), ("code", "check"), ("redirect_uri", redirect_uri)];
         match self.request_tokens(&form).await {
             Ok(_) | Err(OidcError::Refused(_)) => Ok(()),
             Err(outage @ OidcError::Outage(_)) => Err(outage),
@@ -194,6 +198,9 @@ impl Provider {
     pub(super) async fn request_tokens(&self, form: &[(&str, &str)]) -> Result<Claims, OidcError> {
         let discovery = self.discover().await?;
         let url = discovery.metadata.token_endpoint.as_deref().ok_or(Outage::MissingEndpoint("token_endpoint"))?;
+        if let Some((_, uri)) = form.iter().find(|(name, _)| *name == "redirect_uri") {
+            (*uri).clone_into(&mut self.redirect_uri.lock());
+        }
         let reply = self.post(&discovery.metadata, url, form).await?;
         let body: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
         let code = body["error"].as_str();
@@ -237,7 +244,8 @@ impl Provider {
     pub(super) async fn probe(&self) {
         // Only a refused client is checked, because each check is an error in the provider's log.
         if self.cache.refresh().await.is_ok() && self.is_client_refused.load(Ordering::Relaxed) {
-            let _recorded_in_the_flag = self.check_client().await;
+            let redirect_uri = self.redirect_uri.lock().clone();
+            let _recorded_in_the_flag = self.check_client(&redirect_uri).await;
         }
     }
 

@@ -8,6 +8,7 @@ use identity::operators::{Operators, find_role};
 use identity::record::{
     Actor, Authorization, Domain, Grant, Group, NameOf, OperatorRole, Project, Role, Source, Target,
 };
+use identity::spelling;
 use identity::{Identity, external};
 use proto::operator::v1 as wire;
 use store::{DecodeError, Reader, Record};
@@ -41,10 +42,10 @@ pub(super) fn find_domain(reader: &Reader<'_>, name: &str) -> Result<Option<Doma
     Ok(reader.get_by_text::<Domain>(&id)?.map(|(domain, _)| domain))
 }
 
-/// The global role with this name, or with that name in lower case.
+/// The global role with this name, in any case.
 pub(super) fn require_role(reader: &Reader<'_>, name: &str) -> Result<Role, SetupError> {
-    let find = |name: &str| NameOf::Role.find_record::<Role>(reader, "", name.trim());
-    find(name)?.or(find(&name.to_lowercase())?).ok_or_else(|| {
+    let lower_case = NameOf::Role.find_record::<Role>(reader, "", &name.trim().to_lowercase())?;
+    spelling::find_record(reader, NameOf::Role, "", name.trim())?.or(lower_case).ok_or_else(|| {
         let global = Term::Domain("").text();
         let mut known: Vec<_> = reader.by::<Role>(ROLES, &global).flatten().map(|(role, _)| role.name).collect();
         known.sort();
@@ -218,7 +219,7 @@ impl AccessRequest<'_> {
     /// The stored project, or the one to create.
     fn resolve_project(&self, reader: &Reader<'_>, text: &str) -> Result<Project, SetupError> {
         let unknown = || SetupError::UnknownProject(text.to_owned());
-        if let Some(project) = NameOf::Project.find_record(reader, self.domain.as_str(), text)? {
+        if let Some(project) = spelling::find_record(reader, NameOf::Project, self.domain.as_str(), text)? {
             return Ok(project);
         }
         if let Some((project, _)) = reader.get_by_text::<Project>(&text)? {
@@ -229,7 +230,7 @@ impl AccessRequest<'_> {
             Some((domain, _)) => find_domain(reader, domain)?.ok_or_else(unknown)?.id,
             None => self.domain.clone(),
         };
-        if let Some(project) = NameOf::Project.find_record(reader, domain.as_str(), name)? {
+        if let Some(project) = spelling::find_record(reader, NameOf::Project, domain.as_str(), name)? {
             return Ok(project);
         }
         if is_uuid(text) {

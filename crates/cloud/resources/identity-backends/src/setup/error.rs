@@ -47,6 +47,16 @@ pub enum SetupError {
     )]
     SharedMapping { mapping: String, provider: String },
     #[error(
+        "the mapping {0:?} identifies people in a way that a generated one cannot, so they would become new users without their \
+         roles. Edit it with `openstack mapping set`, or add the provider under another name"
+    )]
+    OtherIdentities(String),
+    #[error(
+        "with these settings, {count} of the domain's {kind}s would get new ids, and lose their roles. Name the attribute of their \
+         ids with --option {kind}_id_attribute=NAME; that also confirms a change"
+    )]
+    OtherIds { kind: &'static str, count: usize },
+    #[error(
         "these settings could admit any account of the provider, also other customers of a public platform. Name yours, \
          as in --require repository=OWNER/NAME or --require hd=example.com, or confirm with --allow-everyone"
     )]

@@ -19,6 +19,7 @@ use store::{Reader, Record};
 
 use super::access::{AccessRequest, ChangeLog, describe_access, find_domain, ignore_missing, list_groups, query};
 use super::error::SetupError;
+use super::identities::{self, Proposal};
 use super::policy::EVERYONE;
 use super::report::{LoginOutcome, to_problem};
 use super::snippets::{Cloud, PublicUrlSource};
@@ -93,10 +94,12 @@ impl LdapSetup {
         request: &wire::PutDirectoryRequest,
         log: &mut ChangeLog,
     ) -> Result<CheckedOptions, SetupError> {
-        let mut changes = collect_options(request)?;
+        let mut changes = collect_options(request, log)?;
         let stored = query(&self.identity, |reader| Ok(reader.get::<DomainConfig>(&domain.id)?)).await?;
         // Detection is only for a new directory: other attributes would give its users other ids.
-        let options = if let Some((config, _)) = stored.filter(|(config, _)| config.is_active()) {
+        let stored = stored.filter(|(config, _)| config.is_active());
+        let is_detected = stored.is_none();
+        let options = if let Some((config, _)) = stored {
             let before = LdapOptions::load(&self.identity, &config, &LdapOptions::default())?;
             let known = list_urls(&before);
             if request.create && !list_urls(&changes).iter().any(|url| known.contains(url)) {
@@ -124,7 +127,8 @@ impl LdapSetup {
             detection.options
         };
         log.warnings.extend(self.directories.check(&options).await?);
-        Ok(CheckedOptions { options, is_changed: true })
+        let proposal = Proposal { domain: &domain.id, given: &changes, is_detected, options };
+        Ok(CheckedOptions { options: identities::retain(self, proposal, log).await?, is_changed: true })
     }
 
     async fn resolve_groups(
@@ -283,7 +287,7 @@ impl Directory {
     }
 
     fn describe(&self, reader: &Reader<'_>, cloud: &Cloud) -> Result<wire::LdapDirectory, SetupError> {
-        let mut options = LdapOptions::from_options(&self.config.options);
+        let mut options = LdapOptions::from_config(&self.config);
         let urls = list_urls(&options);
         options.0.remove("url");
         let access = describe_access(reader, &self.domain.id, &BTreeMap::new())?;
@@ -357,9 +361,19 @@ fn find_holder_name(reader: &Reader<'_>, domain: &Domain, holder: &Actor) -> Res
     Ok(found.and_then(|(own, source, name)| (own == domain.id && source == Source::Directory).then_some(name)))
 }
 
+/// Whether the option served Keystone's writes to a directory, or its projects and roles in one. Old domain files still have these.
+fn is_retired(name: &str) -> bool {
+    ["_allow_create", "_allow_update", "_allow_delete", "dumb_member"].iter().any(|suffix| name.ends_with(suffix))
+        || ["project_", "tenant_", "role_", "domain_"].iter().any(|prefix| name.starts_with(prefix))
+        || ["allow_subtree_delete", "user_domain_id_attribute", "group_domain_id_attribute"].contains(&name)
+}
+
 /// The request's settings, under Keystone's names.
-fn collect_options(request: &wire::PutDirectoryRequest) -> Result<LdapOptions, SetupError> {
+fn collect_options(request: &wire::PutDirectoryRequest, log: &mut ChangeLog) -> Result<LdapOptions, SetupError> {
     let mut options = LdapOptions(request.options.clone());
+    for (name, _) in options.0.extract_if(.., |name, _| is_retired(name)) {
+        log.warnings.push(format!("{name} is ignored: Keystone has removed that option"));
+    }
     for name in options.0.keys() {
         ConfigSelector { group: Some("ldap"), name: Some(name) }.check()?;
     }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use auth::DomainId;
 use identity::external::group_id;
+use identity::federation::PERSONAL_PREFIX;
 use identity::mapping::{SchemaVersion, escape_template};
 use identity::record::Mapping;
 use serde_json::{Value, json};
@@ -50,6 +51,8 @@ const OWNER_CLAIMS: &[&str] = &[
 /// The users that a provider admits, and their groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Policy {
+    /// The claim that identifies users: the subject, unless a replaced mapping had another.
+    pub(super) id_claim: String,
     pub(super) user_claim: String,
     pub(super) groups_claim: String,
     pub(super) project_claim: String,
@@ -67,6 +70,7 @@ impl Policy {
     /// A policy that admits no user. Only providers for people have a client.
     pub(super) fn new(has_client: bool) -> Policy {
         Policy {
+            id_claim: SUBJECT.to_owned(),
             user_claim: if has_client { "preferred_username" } else { SUBJECT }.to_owned(),
             groups_claim: GROUPS.to_owned(),
             // A later owner of a user's name must not inherit the project.
@@ -84,6 +88,7 @@ impl Policy {
         let read_text = |value: &Value| value.as_str().map(str::to_owned);
         let role = rules[0]["local"][0]["projects"][0]["roles"][0]["name"].as_str().unwrap_or_default();
         let mut policy = Policy {
+            id_claim: read_text(&rules[0]["remote"][0]["type"])?,
             user_claim: read_text(&rules[0]["remote"][1]["type"])?,
             project_claim: read_text(&rules[0]["remote"][2]["type"])?,
             personal_role: role.replace("{{", "{").replace("}}", "}"),
@@ -123,7 +128,7 @@ impl Policy {
 
     /// Each rule repeats the user and the conditions, because any rule that matches admits a user.
     fn build_rule(&self, domain: &DomainId, group: Option<&String>) -> Value {
-        let captures: [&str; CAPTURES] = [SUBJECT, &self.user_claim, &self.project_claim];
+        let captures: [&str; CAPTURES] = [&self.id_claim, &self.user_claim, &self.project_claim];
         let mut remote = captures.map(|claim| json!({ "type": claim })).to_vec();
         remote.extend(self.conditions.iter().map(|(claim, values)| json!({ "type": claim, "any_one_of": values })));
         if group.is_none_or(|group| group != EVERYONE) {
@@ -136,8 +141,7 @@ impl Policy {
         }
         if !self.personal_role.is_empty() {
             // The prefix separates these projects from shared ones.
-            local["projects"] =
-                json!([{ "name": "user-{2}", "roles": [{ "name": escape_template(&self.personal_role) }] }]);
+            local["projects"] = json!([{ "name": format!("{PERSONAL_PREFIX}{{2}}"), "roles": [{ "name": escape_template(&self.personal_role) }] }]);
         }
         json!({ "remote": remote, "local": [local] })
     }
@@ -162,6 +166,21 @@ impl Policy {
         let trusts_groups = has_client || names_owner(&self.groups_claim);
         !self.conditions.keys().any(names_owner) && self.groups.iter().any(|group| group == EVERYONE || !trusts_groups)
     }
+}
+
+/// The claim by which all rules of a hand-written mapping identify users; `None` if they use several, a template, or local users.
+pub(super) fn find_id_claim(mapping: &Mapping) -> Option<String> {
+    let mut claims = BTreeSet::new();
+    for rule in mapping.rules().as_array()? {
+        let is_capture = |remote: &&Value| remote.get("any_one_of").is_none() && remote.get("not_any_of").is_none();
+        let captures: Vec<&Value> = rule["remote"].as_array()?.iter().filter(is_capture).collect();
+        for user in rule["local"].as_array()?.iter().filter_map(|local| local.get("user")) {
+            let template = user.get("id").or(user.get("name")).filter(|_| user["type"] != "local")?.as_str()?;
+            let position: usize = template.strip_prefix('{')?.strip_suffix('}')?.parse().ok()?;
+            claims.insert(captures.get(position)?["type"].as_str()?.to_owned());
+        }
+    }
+    claims.pop_first().filter(|_| claims.is_empty())
 }
 
 /// Whether the text is a UUID, with or without hyphens.

@@ -28,11 +28,19 @@ impl Cloud {
     pub(super) fn format_provider_entry(&self, provider: &wire::SsoProvider) -> String {
         let mut auth =
             vec![format_pair("identity_provider", &provider.name), format_pair("protocol", &provider.protocol)];
-        let auth_type = if let Some(client) = &provider.device_client {
+        if let Some(version) = provider.device_client.as_ref().map(|client| &client.keystoneauth) {
+            auth.push(format!("# Needs keystoneauth {version}; Debian 12 has 5.0, and Debian 13 has 5.10. Older ones need an application credential."));
+        }
+        let auth_type = if provider.device_client.as_ref().is_some_and(|client| client.needs_browser) {
+            auth.push(
+                "# First add http://localhost:9990/auth/websso/ to the setting identity.trusted_dashboards.".to_owned(),
+            );
+            "v3websso"
+        } else if let Some(client) = &provider.device_client {
             auth.push(format_pair("discovery_endpoint", &client.discovery_url));
             auth.push(format_pair("openid_scope", &client.scope));
-            // Many providers put the groups only into this token, or issue access tokens only for their own APIs.
-            auth.push(format_pair("access_token_type", "id_token"));
+            // keystoneauth 5.10 fails with any value of this option.
+            auth.extend(client.needs_id_token.then(|| format_pair("access_token_type", "id_token")));
             auth.push(format_pair("client_id", &client.id));
             if client.needs_secret {
                 auth.push("client_secret: SECRET  # or add a public client, with --cli-client-id".to_owned());

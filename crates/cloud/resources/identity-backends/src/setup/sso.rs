@@ -59,7 +59,7 @@ impl SsoSetup {
             Some(record) if record.deleting => return Err(SetupError::Removing(request.name.clone())),
             None | Some(_) => {}
         }
-        let settings = Box::pin(CheckedSettings::check(identity, stored, request)).await?;
+        let settings = Box::pin(CheckedSettings::check(self, stored, request)).await?;
         let plan = query(identity, |reader| ProviderPlan::new(reader, state.as_ref(), request, &settings)).await?;
         Box::pin(plan.apply(identity, log)).await
     }
@@ -109,7 +109,7 @@ impl SsoSetup {
     /// Explains the login with a token or claims, and changes nothing.
     pub async fn test(&self, request: &wire::TestProviderRequest) -> Result<wire::TestProviderResponse, SetupError> {
         let state = query(&self.identity, |reader| ProviderState::require(reader, &request.name)).await?;
-        let report = Box::pin(diagnosis::explain_login(&self.identity, &state, request)).await?;
+        let report = Box::pin(diagnosis::explain_login(self, &state, request)).await?;
         Ok(wire::TestProviderResponse { report: Some(report) })
     }
 }

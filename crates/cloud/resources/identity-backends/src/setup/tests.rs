@@ -1,11 +1,13 @@
 //! The set-up of providers, over a memory store and an issuer on loopback. Requests are written as the console sends them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use identity::federation::{Assertion, Federation};
 use identity::ops::mappings::Mappings;
-use identity::record::{Grant, Group, IdentityProvider, Mapping, OperatorRole, Project, User};
+use identity::ops::users::NewUser;
+use identity::record::{Authorization, Grant, Group, IdentityProvider, Mapping, OperatorRole, Project, User};
 use identity::{BootstrapParams, Identity, Passwords};
 use proto::operator::v1 as wire;
 use serde_json::{Value, json};
@@ -143,7 +145,12 @@ impl Cell {
 
     async fn log_in(&self, claims: Value) {
         let provider = self.all::<IdentityProvider>().await.remove(0);
-        let assertion = Assertion { provider: &provider, protocol: "openid", claims: claims.as_object().unwrap() };
+        let assertion = Assertion {
+            provider: &provider,
+            protocol: "openid",
+            claims: claims.as_object().unwrap(),
+            is_partial: false,
+        };
         Box::pin(Federation::new(&self.sso.identity).login(assertion)).await.unwrap();
     }
 
@@ -354,4 +361,80 @@ async fn secret_and_operator_role_do_not_spread() {
     }
     cell.log_in(build_claims(&["devs"])).await;
     assert_eq!(cell.put(promotion).await.unwrap().changes.len(), 1);
+}
+
+#[tokio::test]
+async fn replaced_mapping_retains_its_users() {
+    let cell = Cell::with_provider(&Issuer::start("").await).await;
+    let mappings = Mappings::new(&cell.sso.identity);
+    let write_rules =
+        |name: &str| json!([{ "remote": [{ "type": "OIDC-email" }], "local": [{ "user": { "name": name } }] }]);
+    mappings.update("corp", &write_rules("{0}"), None).await.unwrap();
+    let claims = json!({ "sub": "17", "preferred_username": "kim", "email": "kim@example.test", "groups": ["qa"] });
+    cell.log_in(claims.clone()).await;
+    let before = cell.test(claims.clone()).await.user_id;
+
+    let replacement = json!({ "add": grant("qa", "web"), "replace_mapping": true });
+    mappings.update("corp", &write_rules("{0}-staff"), None).await.unwrap();
+    cell.assert_refused(replacement.clone(), "new users").await;
+    mappings.update("corp", &write_rules("{0}"), None).await.unwrap();
+    assert!(!cell.put(replacement).await.unwrap().provider.unwrap().has_custom_mapping);
+    assert_eq!(cell.test(claims).await.user_id, before);
+}
+
+#[tokio::test]
+async fn personal_projects_differ_by_case() {
+    let cell = Cell::with_provider(&Issuer::start("").await).await;
+    cell.put(json!({ "personal_project_role": "member" })).await.unwrap();
+    for (subject, name) in [("aB", "alice"), ("Ab", "bob")] {
+        let claims = json!({ "sub": subject, "preferred_username": name, "groups": ["devs"] });
+        cell.log_in(claims.clone()).await;
+        assert_eq!(cell.list_projects(claims).await, [format!("corp/user-{subject}"), "corp/web".to_owned()]);
+    }
+}
+
+#[tokio::test]
+async fn mapping_finds_names_in_another_case() {
+    let cell = Cell::with_provider(&Issuer::start("").await).await;
+    let project = json!({ "name": "WEB", "roles": [{ "name": "Reader" }] });
+    let local = json!({ "user": { "name": "{0}" }, "group": { "name": "{1}", "domain": { "name": "Corp" } }, "projects": [project] });
+    let rules = json!([{ "remote": [{ "type": "email" }, { "type": "team" }], "local": [local] }]);
+    Mappings::new(&cell.sso.identity).update("corp", &rules, None).await.unwrap();
+    let projects = cell.all::<Project>().await;
+    for email in ["kim@example.test", "Kim@Example.test"] {
+        let claims = json!({ "sub": "17", "email": email, "team": "Devs" });
+        cell.log_in(claims.clone()).await;
+        let roles: BTreeSet<String> = cell.test(claims).await.roles.into_iter().map(|it| it.role).collect();
+        assert!(roles.contains("member") && roles.contains("reader"), "{roles:?}");
+    }
+    assert_eq!(cell.all::<Project>().await, projects);
+    assert_eq!(cell.all::<User>().await.iter().filter(|user| user.is_federated()).count(), 1);
+}
+
+#[tokio::test]
+async fn name_of_a_local_user_takes_precedence_over_the_providers_id() {
+    let cell = Cell::with_provider(&Issuer::start("").await).await;
+    let domain = cell.all::<IdentityProvider>().await.remove(0).domain;
+    let new = NewUser { name: "alice".to_owned(), enabled: true, ..NewUser::default() };
+    let alice = cell.sso.identity.create_user(&domain, new).await.unwrap();
+    let user = json!({ "type": "local", "id": "{0}", "name": "{1}", "domain": { "name": "corp" } });
+    let rules = json!([{ "remote": [{ "type": "OIDC-sub" }, { "type": "OIDC-preferred_username" }], "local": [{ "user": user }] }]);
+    Mappings::new(&cell.sso.identity).update("corp", &rules, None).await.unwrap();
+    cell.log_in(build_claims(&[])).await;
+    assert_eq!(cell.test(build_claims(&[])).await.user_id, alice.id.as_str());
+}
+
+#[tokio::test]
+async fn token_that_may_omit_the_groups_ends_no_authorization() {
+    let cell = Cell::with_provider(&Issuer::start("").await).await;
+    cell.log_in(build_claims(&["devs"])).await;
+    let authorized = cell.all::<Authorization>().await;
+    let provider = cell.all::<IdentityProvider>().await.remove(0);
+    let claims = json!({ "sub": "17", "preferred_username": "alice" });
+    for is_partial in [true, false] {
+        let assertion =
+            Assertion { provider: &provider, protocol: "openid", claims: claims.as_object().unwrap(), is_partial };
+        assert!(Box::pin(Federation::new(&cell.sso.identity).login(assertion)).await.is_err());
+        assert_eq!(cell.all::<Authorization>().await == authorized, is_partial);
+    }
 }

@@ -13,10 +13,13 @@ use crate::service::Identity;
 /// The option with the bind password.
 pub(crate) const PASSWORD: &str = "password";
 
+/// The option that makes the members of a member group members too.
+pub const NESTING: &str = "group_ad_nesting";
+
 /// The options that decide which certificates a server may present.
 const TRUST_OPTIONS: [&str; 3] = ["tls_cacert", "tls_cacertfile", "tls_cacertdir"];
 
-/// Keystone's defaults, so that its settings yield the same names and ids. Only the last two are Mainstay's.
+/// Keystone's defaults, so that its settings yield the same names and ids. Only the last one is Mainstay's.
 const DEFAULTS: &[(&str, &str)] = &[
     ("query_scope", "one"),
     ("alias_dereferencing", "default"),
@@ -33,7 +36,6 @@ const DEFAULTS: &[(&str, &str)] = &[
     ("group_member_attribute", "member"),
     ("group_desc_attribute", "description"),
     ("tls_req_cert", "demand"),
-    ("group_ad_nesting", "true"),
     ("sync_interval", "60s"),
 ];
 
@@ -90,6 +92,15 @@ impl LdapOptions {
         ldap
     }
 
+    /// The stored options of a domain, with the default of the release that stored them.
+    pub fn from_config(config: &DomainConfig) -> LdapOptions {
+        let mut options = LdapOptions::from_options(&config.options);
+        if config.nests_by_default {
+            options.0.entry(NESTING.to_owned()).or_insert_with(|| true.to_string());
+        }
+        options
+    }
+
     /// The options of a domain that uses this directory.
     pub fn to_options(&self) -> Options {
         let option =
@@ -100,7 +111,7 @@ impl LdapOptions {
 
     /// The stored options with `changes` applied, and with the decrypted password.
     pub fn load(identity: &Identity, config: &DomainConfig, changes: &LdapOptions) -> Result<LdapOptions, Error> {
-        let stored = LdapOptions::from_options(&config.options);
+        let stored = LdapOptions::from_config(config);
         let mut options = stored.clone();
         options.0.extend(changes.0.clone());
         if let Some(encrypted) = config.encrypted_password.as_ref().filter(|_| !changes.0.contains_key(PASSWORD)) {

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::options::{LdapOptions, SettingsError};
+use super::options::{LdapOptions, NESTING, SettingsError};
 
 /// A login may try each server in turn.
 const SERVERS_MAX: usize = 8;
@@ -94,6 +94,19 @@ pub struct EnabledRule {
     pub is_inverted: bool,
     /// The value for entries without the attribute.
     pub default: String,
+    /// The group whose members are the enabled users. It replaces the attribute.
+    pub group: Option<EnablingGroup>,
+}
+
+/// The group of Keystone's `user_enabled_emulation`.
+#[derive(Clone, Debug)]
+pub struct EnablingGroup {
+    /// Its DN.
+    pub dn: String,
+    /// The attributes with its members.
+    pub member_attributes: Vec<String>,
+    /// Whether these are ids of users, and not DNs.
+    pub members_are_ids: bool,
 }
 
 /// The settings of a directory. They contain the bind password, so they have no `Debug`.
@@ -151,6 +164,7 @@ impl LdapSettings {
         ];
         let scopes = [("one", false), ("onelevel", false), ("sub", true), ("subtree", true)];
         let ca_paths = ["tls_cacertfile", "tls_cacertdir"].map(|name| options.get(name).to_owned());
+        let users = parser.parse_schema("user", "ou=Users", "user_description_attribute")?;
         let settings = LdapSettings {
             bind_dn: options.get("user").to_owned(),
             bind_password: options.password().to_owned(),
@@ -161,18 +175,13 @@ impl LdapSettings {
             aliases: parser.choose("alias_dereferencing", &aliases, "use never, searching, finding or always")?,
             page_size: Some(parser.parse_number("page_size")?).filter(|size| *size > 0).unwrap_or(PAGE_SIZE_DEFAULT),
             timeout: parser.parse_timeout()?,
-            users: parser.parse_schema("user", "ou=Users", "user_description_attribute")?,
             mail: parser.parse_unless_ignored("user", "email", "user_mail_attribute")?,
-            enabled: EnabledRule {
-                attribute: parser.parse_unless_ignored("user", "enabled", "user_enabled_attribute")?,
-                mask: parser.parse_number("user_enabled_mask")?,
-                is_inverted: parser.parse_flag("user_enabled_invert")?,
-                default: options.get("user_enabled_default").to_owned(),
-            },
+            enabled: parser.parse_enabled_rule(&users.tree)?,
+            users,
             groups: parser.parse_schema("group", "ou=UserGroups", "group_desc_attribute")?,
             member_attributes: parser.parse_identifiers("group_member_attribute")?,
             members_are_ids: parser.parse_flag("group_members_are_ids")?,
-            is_nested: parser.parse_flag("group_ad_nesting")?,
+            is_nested: parser.parse_flag(NESTING)?,
             servers: parser.parse_servers()?,
         };
         if settings.users.tree.is_empty() {
@@ -208,14 +217,9 @@ impl Parser<'_> {
     }
 
     fn refuse_unsupported(&self) -> Result<(), SettingsError> {
-        let unsupported = [
-            ("chase_referrals", "referrals are not followed. Use the global catalog, or one domain per directory"),
-            ("user_enabled_emulation", "select the group's members with user_filter, as in (memberOf=GROUP_DN)"),
-        ];
-        for (option, fix) in unsupported {
-            if self.parse_flag(option)? {
-                return Err(self.reject(option, fix));
-            }
+        if self.parse_flag("chase_referrals")? {
+            let fix = "referrals are not followed. Use the global catalog, or one domain per directory";
+            return Err(self.reject("chase_referrals", fix));
         }
         // Responses show this option.
         if self.0.get("tls_cacert").contains("PRIVATE KEY-----") {
@@ -245,6 +249,32 @@ impl Parser<'_> {
         number.ok_or_else(|| self.reject(option, "use a whole number"))
     }
 
+    fn parse_enabled_rule(&self, user_tree: &str) -> Result<EnabledRule, SettingsError> {
+        let attribute = self.parse_unless_ignored("user", "enabled", "user_enabled_attribute")?;
+        let mut group = None;
+        if self.parse_flag("user_enabled_emulation")? && attribute.is_some() {
+            let is_like_others = self.parse_flag("user_enabled_emulation_use_group_config")?;
+            group = Some(EnablingGroup {
+                dn: match self.0.get("user_enabled_emulation_dn") {
+                    "" => format!("cn=enabled_users,{user_tree}"),
+                    dn => dn.to_owned(),
+                },
+                member_attributes: match is_like_others {
+                    true => self.parse_identifiers("group_member_attribute")?,
+                    false => vec!["member".to_owned()],
+                },
+                members_are_ids: is_like_others && self.parse_flag("group_members_are_ids")?,
+            });
+        }
+        Ok(EnabledRule {
+            attribute: attribute.filter(|_| group.is_none()),
+            mask: self.parse_number("user_enabled_mask")?,
+            is_inverted: self.parse_flag("user_enabled_invert")?,
+            default: self.0.get("user_enabled_default").to_owned(),
+            group,
+        })
+    }
+
     fn parse_timeout(&self) -> Result<Duration, SettingsError> {
         // Keystone waits for ever with -1.
         let is_set = |option: &&str| !["", "0", "-1"].contains(&self.0.get(option));
@@ -252,8 +282,9 @@ impl Parser<'_> {
             return Ok(TIMEOUT_DEFAULT);
         };
         let timeout = world::duration::parse_or_seconds(self.0.get(option)).ok();
-        let timeout = timeout.filter(|timeout| !timeout.is_zero() && *timeout <= TIMEOUT_MAX);
-        timeout.ok_or_else(|| self.reject(option, "use a duration of at most 30s"))
+        // Keystone's longer waits would only delay the next server.
+        let timeout = timeout.filter(|timeout| !timeout.is_zero()).map(|timeout| timeout.min(TIMEOUT_MAX));
+        timeout.ok_or_else(|| self.reject(option, "use a duration such as 5s"))
     }
 
     fn parse_identifiers(&self, option: &str) -> Result<Vec<String>, SettingsError> {
@@ -275,7 +306,11 @@ impl Parser<'_> {
     }
 
     fn check_depth(&self, option: &str) -> Result<&str, SettingsError> {
-        let filter = self.0.get(option);
+        // Keystone's files permit quotes around a value.
+        let filter = self.0.get(option).trim_matches(['"', '\'']);
+        if filter.contains("%s") || filter.contains("%u") || filter.contains("{0}") || filter.contains("%(") {
+            return Err(self.reject(option, "omit the placeholder for the name, which is searched by its attribute"));
+        }
         let mut depth = 0;
         for character in filter.chars() {
             depth += i32::from(character == '(') - i32::from(character == ')');

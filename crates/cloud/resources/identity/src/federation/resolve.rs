@@ -6,16 +6,19 @@ use auth::{DomainId, ProjectId, RoleId};
 use config::keys;
 use store::{DecodeError, Reader, Record, Revision};
 
+use super::PERSONAL_PREFIX;
 use super::error::{FederationError, Refusal};
 use crate::check::{self, LONG_NAME_CHARS_MAX, NAME_CHARS_MAX};
 use crate::index::{PROJECTS, Term, USERS};
 use crate::mapping::{DomainRef, MappedIdentity};
 use crate::ops::federated_ids::UNIQUE_ID_BYTES_MAX;
 use crate::privilege::is_bootstrap_name;
-use crate::record::{Actor, Domain, Group, IdentityProvider, MappedRight, NameOf, Project, Role, Source, User};
+use crate::record::{
+    Actor, Domain, FederatedId, Group, IdentityProvider, MappedRight, NameOf, Project, Role, Source, User,
+};
 use crate::remove::CascadeDelete;
 use crate::service::Identity;
-use crate::{external, operator_access};
+use crate::{external, operator_access, spelling};
 
 /// Maximum groups and roles per user, so that its authorization fits into one value.
 const RIGHTS_MAX: usize = 1500;
@@ -51,14 +54,16 @@ impl Resolver<'_> {
     /// The user of a rule with the type `local`. As in Keystone, the rule's groups and projects do not apply to it.
     pub(super) fn find_local_user(self, reader: &Reader<'_>) -> Result<User, FederationError> {
         let mapped = &self.mapped.user;
-        let user = match &mapped.id {
-            Some(id) => find_live::<User>(reader, id)?,
+        // As in Keystone, a name with its domain takes precedence: the id may be the provider's.
+        let user = match mapped.id.as_ref().filter(|_| mapped.name.is_none() || mapped.domain.is_none()) {
+            Some(id) => find_live::<User>(reader, id)?.ok_or_else(|| missing("local user", id))?,
             None => {
                 let domain = self.require_domain(reader, mapped.domain.as_ref())?;
-                find_named::<User>(reader, NameOf::User, domain.as_str(), mapped.display_name())?
+                let name = mapped.display_name();
+                find_named::<User>(reader, NameOf::User, domain.as_str(), name)?
+                    .ok_or_else(|| missing("local user", name))?
             }
         };
-        let user = user.ok_or_else(|| missing("local user", mapped.id.as_deref().unwrap_or(mapped.display_name())))?;
         if user.is_federated() {
             return Err(Refusal::NotLocal(user.name).into());
         }
@@ -79,7 +84,23 @@ impl Resolver<'_> {
                 return Ok(Some(LinkedUser { user, revision, unique_id }));
             }
         }
-        Ok(None)
+        self.find_respelled_user(reader)
+    }
+
+    /// The only user whose id and name both differ just in case, as an email address may between logins. Opaque ids can differ
+    /// in case between people, but their names then differ too.
+    fn find_respelled_user(self, reader: &Reader<'_>) -> Result<Option<LinkedUser>, DecodeError> {
+        let unique_id = self.mapped.user.unique_id();
+        let is_same =
+            |id: &&FederatedId| id.provider == self.provider.id && spelling::is_alike(&id.unique_id, &unique_id);
+        let mut found = Vec::new();
+        for named in reader.by::<User>(USERS, &Term::Name(self.mapped.user.display_name()).text()) {
+            let (user, revision) = named?;
+            if let Some(unique_id) = user.federated.iter().find(is_same).map(|id| id.unique_id.clone()) {
+                found.push(LinkedUser { user, revision, unique_id });
+            }
+        }
+        Ok(found.pop().filter(|_| found.is_empty()))
     }
 
     /// The user that a first login creates, without its name.
@@ -183,10 +204,15 @@ impl Resolver<'_> {
         name: &str,
         new: &mut Vec<Project>,
     ) -> Result<Option<ProjectId>, FederationError> {
-        if let Some(id) = NameOf::Project.find(reader, domain.as_str(), name)? {
-            return Ok(find_live::<Project>(reader, &id)?.map(|project| project.id));
+        // A personal project is named after a claim whose case may distinguish two people.
+        let is_personal = |project: &Project| {
+            project.name.starts_with(PERSONAL_PREFIX) && project.id == external::project_id(domain, &project.name)
+        };
+        let stored = spelling::find_record::<Project>(reader, NameOf::Project, domain.as_str(), name)?;
+        if let Some(project) = stored.filter(|project| project.name == name || !is_personal(project)) {
+            return Ok((!project.deleting()).then_some(project.id));
         }
-        if let Some(project) = new.iter().find(|project| project.domain == *domain && project.name == name) {
+        if let Some(project) = new.iter().find(|it| it.domain == *domain && spelling::is_alike(&it.name, name)) {
             return Ok(Some(project.id.clone()));
         }
         check::name(name, NAME_CHARS_MAX)
@@ -266,7 +292,7 @@ fn find_named<R: CascadeDelete>(
     scope: &str,
     name: &str,
 ) -> Result<Option<R>, DecodeError> {
-    kind.find(reader, scope, name)?.map_or(Ok(None), |id| find_live(reader, &id))
+    Ok(spelling::find_record::<R>(reader, kind, scope, name)?.filter(|record| !record.deleting()))
 }
 
 fn missing(kind: &'static str, name: &str) -> Refusal {

@@ -118,6 +118,10 @@ impl HolderName {
             let named = NameOf::domain(reader, domain)?;
             found.retain(|holder| [Some(domain), named.as_deref()].contains(&Some(holder.domain.as_str())));
         }
+        let has_exact = found.iter().any(|holder| holder.name == name);
+        found.retain(
+            |holder| if has_exact { holder.name == name } else { crate::spelling::is_alike(&holder.name, name) },
+        );
         Ok(found)
     }
 }

@@ -3,6 +3,7 @@
 //! Keystone's clients build it one option at a time, so incomplete settings are stored. `mainstay status` names them.
 
 use auth::DomainId;
+use proto::release::Format;
 use secrets::Subject;
 use store::{Reader, Record, Txn};
 
@@ -140,7 +141,9 @@ impl Identity {
         self.change(|reader| {
             let mut edit = ConfigEdit::begin(self, reader, domain)?;
             let is_new = edit.revision.is_none();
-            edit.config = empty_config(edit.config.domain);
+            // A program that repeats its request must not change who has access.
+            let nests_by_default = edit.config.nests_by_default;
+            edit.config = DomainConfig { nests_by_default, ..empty_config(edit.config.domain) };
             edit.finish(options, is_new)
         })
         .await
@@ -187,7 +190,13 @@ impl Identity {
 }
 
 fn empty_config(domain: DomainId) -> DomainConfig {
-    DomainConfig { domain, options: Options::new(), is_effective: false, encrypted_password: None }
+    DomainConfig {
+        domain,
+        options: Options::new(),
+        is_effective: false,
+        encrypted_password: None,
+        nests_by_default: true,
+    }
 }
 
 /// A change of a domain's options, on one state.
@@ -207,7 +216,10 @@ impl<'a> ConfigEdit<'a> {
         let mut txn = Txn::new();
         let id = depend_on_by_text::<Domain>(reader, &mut txn, domain)?.id;
         let (config, revision) = of(reader, domain)?.unzip();
-        let config = config.unwrap_or_else(|| empty_config(id));
+        let mut config = config.unwrap_or_else(|| empty_config(id));
+        if !config.is_active() && store_format::mark::has_format(reader, Format::V5) {
+            config.nests_by_default = false;
+        }
         Ok(ConfigEdit { identity, reader, txn, before: LdapOptions::from_options(&config.options), config, revision })
     }
 

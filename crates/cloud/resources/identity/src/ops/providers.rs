@@ -246,7 +246,7 @@ fn ensure_domain(reader: &Reader<'_>, txn: &mut Txn, provider: &str) -> Result<D
 /// Rejects a remote id that another provider has.
 fn claim_remote_ids(reader: &Reader<'_>, txn: &mut Txn, provider: &IdentityProvider) -> Result<(), Error> {
     for remote_id in &provider.remote_ids {
-        if reader.keys_by(PROVIDERS, &Term::Name(remote_id).text()).any(|key| *key != provider.key()) {
+        if reader.keys_by(PROVIDERS, &Term::RemoteId(remote_id).text()).any(|key| *key != provider.key()) {
             return Err(Error::duplicate("remote id", remote_id.as_str()));
         }
     }

@@ -25,6 +25,8 @@ pub struct DomainConfig {
     pub is_effective: bool,
     /// The bind password, from the vault.
     pub encrypted_password: Option<String>,
+    /// Whether it is from before format 5, which nested groups without the option `group_ad_nesting`.
+    pub nests_by_default: bool,
 }
 
 impl DomainConfig {
@@ -69,6 +71,7 @@ impl Record for DomainConfig {
             options: self.options.iter().map(option).collect(),
             effective: self.is_effective,
             encrypted_password: self.encrypted_password.clone().unwrap_or_default(),
+            nesting_is_optional: !self.nests_by_default,
         }
     }
     fn from_stored(stored: stored::DomainConfig) -> Result<DomainConfig, String> {
@@ -77,6 +80,7 @@ impl Record for DomainConfig {
             domain: id(&stored.domain_id)?,
             options: options.collect(),
             is_effective: stored.effective,
+            nests_by_default: !stored.nesting_is_optional,
             encrypted_password: Some(stored.encrypted_password).filter(|encrypted| !encrypted.is_empty()),
         })
     }

@@ -9,7 +9,16 @@ export interface LoginProvider {
   id: string;
   protocol: string;
   /** For the device flow. */
-  client: { id: string; needs_secret: boolean; discovery_url: string; scope: string; ca_certificates: string } | null;
+  client: {
+    id: string;
+    needs_secret: boolean;
+    needs_id_token: boolean;
+    needs_browser: boolean;
+    keystoneauth: string;
+    discovery_url: string;
+    scope: string;
+    ca_certificates: string;
+  } | null;
 }
 
 export interface OwnAccount {

@@ -20,7 +20,13 @@ fn earlier_settings_are_inactive_until_replaced() {
     world_sim::run(async {
         let cell = Cell::without_directory().await;
         let options = options(&[("user", ""), ("password", "")]).to_options();
-        let earlier = DomainConfig { domain: domain(), options, is_effective: false, encrypted_password: None };
+        let earlier = DomainConfig {
+            domain: domain(),
+            options,
+            is_effective: false,
+            encrypted_password: None,
+            nests_by_default: true,
+        };
         let mut txn = Txn::new();
         txn.create(earlier.key(), earlier.encode());
         cell.store.commit(txn).await.unwrap();
@@ -75,7 +81,7 @@ fn values_that_cannot_be_obeyed_are_refused() {
             ("tls_req_cert", "never", "always verified"),
             ("tls_cacert", "-----END PRIVATE KEY-----", "only certificates"),
             ("chase_referrals", "True", "not followed"),
-            ("user_enabled_emulation", "yes", "memberOf"),
+            ("user_enabled_emulation", "maybe", "true or false"),
             ("user_name_attribute", "uid=*)(cn", "one attribute"),
             ("user_filter", "(a=b))(|(c=d)", "parenthesis"),
             ("group_filter", &deep, "at most 32"),

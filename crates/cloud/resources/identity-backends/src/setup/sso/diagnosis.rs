@@ -1,12 +1,12 @@
 //! Explains a login through a provider, with the code that performs one. It continues after a problem, so that one test
 //! names all of them.
 
-use identity::Identity;
 use identity::federation::Federation;
 use identity::mapping::{self, MappingError, Mismatch, RuleOutcome};
 use proto::operator::v1 as wire;
 use serde_json::Value;
 
+use super::SsoSetup;
 use super::settings::check_provider;
 use super::state::ProviderState;
 use crate::oidc::{Claims, OidcError, Provider, ProviderConfig, Refusal, check_user, unverified_claims};
@@ -16,10 +16,11 @@ use crate::setup::policy::{Policy, is_uuid};
 use crate::setup::report::{LoginOutcome, to_problem};
 
 pub(super) async fn explain_login(
-    identity: &Identity,
+    setup: &SsoSetup,
     state: &ProviderState,
     request: &wire::TestProviderRequest,
 ) -> Result<wire::LoginReport, SetupError> {
+    let identity = &*setup.identity;
     let mut report = wire::LoginReport::default();
     if !state.record.is_active() {
         report
@@ -30,7 +31,7 @@ pub(super) async fn explain_login(
         report.problems.push(to_problem("the provider has no protocol with a mapping. Repeat `mainstay sso add`"));
         return Ok(report);
     };
-    let Some(claims) = Box::pin(read_claims(identity, state, request, &mut report.problems)).await? else {
+    let Some(claims) = Box::pin(read_claims(setup, state, request, &mut report.problems)).await? else {
         report.passed = report.problems.is_empty();
         return Ok(report);
     };
@@ -82,7 +83,7 @@ pub(super) async fn explain_login(
 
 /// The claims of the request, also those of a refused token.
 async fn read_claims(
-    identity: &Identity,
+    setup: &SsoSetup,
     state: &ProviderState,
     request: &wire::TestProviderRequest,
     problems: &mut Vec<wire::LoginProblem>,
@@ -92,9 +93,10 @@ async fn read_claims(
         problems.extend(check_user(&claims).err().map(to_problem));
         return Ok(Some(claims));
     }
+    let identity = &*setup.identity;
     let config = ProviderConfig::load(identity, &state.record)?;
     if request.token.is_empty() {
-        problems.extend(check_provider(identity, &config).await.err().map(to_problem));
+        problems.extend(check_provider(setup, &config).await.err().map(to_problem));
         return Ok(None);
     }
     let token = extract_token(&request.token);

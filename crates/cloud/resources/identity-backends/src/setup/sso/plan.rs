@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use auth::{DomainId, GroupId};
 use identity::Identity;
 use identity::external::group_id;
+use identity::index::{Term, USERS};
 use identity::ops::mappings::Mappings;
 use identity::ops::providers::{ProtocolPatch, Providers, provider_domain_id};
 use identity::record::{Group, Mapping, NameOf, Protocol};
@@ -18,7 +19,7 @@ use crate::setup::access::{
     ADMIN, AccessPlan, AccessRequest, ChangeLog, NAME_CHARS_MAX, find_domain, list_groups, require_role,
 };
 use crate::setup::error::SetupError;
-use crate::setup::policy::{EVERYONE, Policy};
+use crate::setup::policy::{EVERYONE, Policy, find_id_claim};
 
 /// The digits of a group's id that make a shortened name unique.
 const SUFFIX_CHARS: usize = 8;
@@ -137,6 +138,7 @@ impl<'a> ProviderPlan<'a> {
     fn generate_mapping(&mut self, reader: &Reader<'_>) -> Result<(), SetupError> {
         let mut policy = self.get_policy().cloned().unwrap_or_else(|| Policy::new(self.settings.has_client));
         policy.accepts_paths = self.settings.issuer.contains("/realms/");
+        self.retain_identities(reader, &mut policy)?;
         self.edit_claims(reader, &mut policy)?;
         self.edit_groups(reader, &mut policy)?;
         self.check_admission(&policy)?;
@@ -153,6 +155,30 @@ impl<'a> ProviderPlan<'a> {
             return Err(SetupError::SharedMapping { mapping: mapping.id, provider });
         }
         self.new_mapping = Some(mapping);
+        Ok(())
+    }
+
+    /// A replaced mapping's people must remain the same users, since their roles and credentials belong to those.
+    fn retain_identities(&mut self, reader: &Reader<'_>, policy: &mut Policy) -> Result<(), SetupError> {
+        let Some(state) = self.state else { return Ok(()) };
+        let users = reader.count_by(USERS, &Term::Provider(&state.record.id).text());
+        if users > 0 && state.record.oidc.as_ref().is_some_and(|oidc| oidc.issuer != self.settings.issuer) {
+            self.warnings.push(format!(
+                "its {users} users are now those to whom the new issuer gives the same {}",
+                policy.id_claim
+            ));
+        }
+        let Some(replaced) = state.mapping.as_ref().filter(|_| state.policy.is_none()) else { return Ok(()) };
+        let has_local_users = replaced.rules().to_string().contains(r#""type":"local""#);
+        if users == 0 && !has_local_users {
+            return Ok(());
+        }
+        let claim = find_id_claim(replaced).ok_or_else(|| SetupError::OtherIdentities(replaced.id.clone()))?;
+        if claim != policy.id_claim {
+            self.warnings
+                .push(format!("the claim {claim} still identifies users, so that all {users} retain their roles"));
+            policy.id_claim = claim;
+        }
         Ok(())
     }
 

@@ -1,12 +1,12 @@
 //! The settings of a request that belong to the provider's own record, checked against the provider.
 
-use identity::Identity;
 use identity::ops::providers::{OidcPatch, ProviderPatch};
 use identity::record::IdentityProvider;
 use proto::operator::v1 as wire;
 
+use super::SsoSetup;
 use super::state::DISCOVERY_PATH;
-use crate::oidc::{OidcError, Provider, ProviderConfig};
+use crate::oidc::{OidcError, Provider, ProviderConfig, redirect_uri};
 use crate::setup::error::SetupError;
 
 const LIFETIME_MINUTES_MAX: u32 = 365 * 24 * 60;
@@ -22,10 +22,11 @@ pub(super) struct CheckedSettings {
 impl CheckedSettings {
     /// Contacts the provider only about new connection settings, so that rights can be revoked while it is down.
     pub(super) async fn check(
-        identity: &Identity,
+        setup: &SsoSetup,
         stored: Option<&IdentityProvider>,
         request: &wire::PutProviderRequest,
     ) -> Result<CheckedSettings, SetupError> {
+        let identity = &*setup.identity;
         let mut patch = ProviderPatch {
             // A repeated `add` does not enable a provider that was disabled on purpose.
             enabled: request.enabled.or(stored.is_none().then_some(true)),
@@ -39,7 +40,7 @@ impl CheckedSettings {
         };
         let mut config = merge(&before, request)?;
         if config != before {
-            config.issuer = check_provider(identity, &config).await?;
+            config.issuer = check_provider(setup, &config).await?;
             patch.oidc = Some(Some(OidcPatch {
                 issuer: Some(config.issuer.clone()),
                 client_id: Some(config.client_id.clone()),
@@ -54,11 +55,11 @@ impl CheckedSettings {
 }
 
 /// Checks the discovery document, the keys and the client. Returns the provider's own spelling of the issuer.
-pub(super) async fn check_provider(identity: &Identity, config: &ProviderConfig) -> Result<String, OidcError> {
-    let provider = Provider::new(identity.world(), config.clone())?;
+pub(super) async fn check_provider(setup: &SsoSetup, config: &ProviderConfig) -> Result<String, OidcError> {
+    let provider = Provider::new(setup.identity.world(), config.clone())?;
     let issuer = provider.discover().await?.metadata.issuer.clone();
     if !config.client_id.is_empty() {
-        provider.check_client().await?;
+        provider.check_client(&redirect_uri(&(setup.public_url)(), &config.id)).await?;
     }
     Ok(issuer)
 }

@@ -99,11 +99,28 @@ impl ProviderState {
     }
 }
 
+/// The providers whose access tokens the cell cannot verify: Entra ID in all its clouds, and Auth0.
+const ID_TOKEN_DOMAINS: [&str; 6] =
+    ["microsoftonline.com", "microsoftonline.us", "microsoftonline.cn", "windows.net", "ciamlogin.com", "auth0.com"];
+
 /// The cell's secret should not be on every laptop, so the first further audience is taken for a public client.
 fn describe_device_client(oidc: &OidcSettings) -> wire::DeviceClient {
     // An audience such as `api://default` names no client.
     let public = oidc.audiences.iter().find(|audience| !audience.contains("://") && **audience != oidc.client_id);
+    let host = oidc.issuer.split('/').nth(2).unwrap_or_default().to_ascii_lowercase();
+    let needs_browser = host == "accounts.google.com";
+    let needs_id_token =
+        needs_browser || ID_TOKEN_DOMAINS.iter().any(|domain| host == *domain || host.ends_with(&format!(".{domain}")));
+    // 5.2 has added the device flow, and 5.12 its scopes and Entra ID's responses.
+    let keystoneauth = match (needs_browser, needs_id_token || !oidc.scopes.is_empty()) {
+        (true, _) => "5.17",
+        (false, true) => "5.12",
+        (false, false) => "5.2",
+    };
     wire::DeviceClient {
+        needs_id_token,
+        needs_browser,
+        keystoneauth: keystoneauth.to_owned(),
         id: public.unwrap_or(&oidc.client_id).clone(),
         needs_secret: public.is_none() && !oidc.encrypted_secret.is_empty(),
         discovery_url: format!("{}{DISCOVERY_PATH}", oidc.issuer.trim_end_matches('/')),

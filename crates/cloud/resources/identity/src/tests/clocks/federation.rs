@@ -85,7 +85,12 @@ impl Host {
 
     async fn present(&self, provider: &str, claims: &Value) -> Result<String, FederationError> {
         let provider: IdentityProvider = self.identity.get("provider", provider).await.unwrap();
-        let assertion = Assertion { provider: &provider, protocol: "openid", claims: claims.as_object().unwrap() };
+        let assertion = Assertion {
+            provider: &provider,
+            protocol: "openid",
+            claims: claims.as_object().unwrap(),
+            is_partial: false,
+        };
         Ok(Federation::new(&self.identity).login(assertion).await?.0)
     }
 

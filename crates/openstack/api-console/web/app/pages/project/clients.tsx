@@ -53,7 +53,7 @@ function chooseLogin({
   const { user, project, roles } = me();
   const scope = roles.length > 0 && { project_id: project?.id };
   // A client's secret is never given to users.
-  if (provider?.client && !provider.client.needs_secret) {
+  if (provider?.client && !provider.client.needs_secret && !provider.client.needs_browser) {
     const { client } = provider;
     const ca = client.ca_certificates;
     const auth = {
@@ -62,8 +62,7 @@ function chooseLogin({
       discovery_endpoint: client.discovery_url,
       client_id: client.id,
       openid_scope: client.scope,
-      // Many providers put the groups only into this token.
-      access_token_type: "id_token",
+      ...(client.needs_id_token && { access_token_type: "id_token" }),
       ...scope,
     };
     const trust = ca ? "" : ` Append your system's CA bundle to ${AUTHORITY}, so that it trusts the provider.`;
@@ -71,7 +70,7 @@ function chooseLogin({
       type: "v3oidcdeviceauthz",
       auth,
       ca,
-      advice: `The client prints a URL at which you log in.${trust}`,
+      advice: `The client prints a URL at which you log in. It needs keystoneauth ${client.keystoneauth}.${trust}`,
     };
   }
   // The client reads a passcode only from the file, where it is obsolete after one use.
