@@ -48,7 +48,7 @@ impl JoinPlan {
 
 /// Joins the cell and prints the new identity.
 pub fn run(args: &JoinArgs) -> anyhow::Result<()> {
-    let invite: Invite = args.token.parse()?;
+    let invite: Invite = args.token.concat().parse()?;
     let role = args.role.unwrap_or(invite.role);
     let joined =
         join_home(&JoinPlan { home: args.home.clone(), invite, role, name: args.name.clone(), at: args.at.clone() })?;

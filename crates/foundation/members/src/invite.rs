@@ -59,7 +59,9 @@ impl fmt::Debug for Invite {
 impl FromStr for Invite {
     type Err = NoInvite;
     fn from_str(text: &str) -> Result<Invite, NoInvite> {
-        let (bytes, rest) = text.trim().strip_prefix(HEAD).and_then(|rest| rest.split_once('.')).ok_or(NoInvite)?;
+        // Mail and chat programs wrap long lines.
+        let word: String = text.split_whitespace().collect();
+        let (bytes, rest) = word.strip_prefix(HEAD).and_then(|rest| rest.split_once('.')).ok_or(NoInvite)?;
         let (role, cell) = rest.split_once('.').ok_or(NoInvite)?;
         let role = role.parse().map_err(|_| NoInvite)?;
         let bytes = URL_SAFE_NO_PAD.decode(bytes).map_err(|_| NoInvite)?;

@@ -143,8 +143,8 @@ pub struct AddArgs {
 #[derive(Debug, clap::Args)]
 pub struct HostJoinArgs {
     /// The token. Other users of this host cannot see it in the environment variable.
-    #[arg(env = "MAINSTAY_JOIN_TOKEN", hide_env_values = true)]
-    pub token: String,
+    #[arg(env = "MAINSTAY_JOIN_TOKEN", hide_env_values = true, required = true)]
+    pub token: Vec<String>,
     /// Refuse a token that is for a host of another name.
     #[arg(long, value_parser = parse_name)]
     pub name: Option<String>,

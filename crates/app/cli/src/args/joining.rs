@@ -40,8 +40,8 @@ pub struct JoinArgs {
     #[arg(long, env = "MAINSTAY_HOME")]
     pub home: PathBuf,
     /// The token that `mainstay token create` printed. Other users of this host cannot see it in the environment variable.
-    #[arg(long, env = "MAINSTAY_JOIN_TOKEN", hide_env_values = true)]
-    pub token: String,
+    #[arg(long, env = "MAINSTAY_JOIN_TOKEN", hide_env_values = true, required = true, num_args = 1..)]
+    pub token: Vec<String>,
     /// Join addresses of control hosts (their --join-listen). One reachable address is enough.
     #[arg(long, value_delimiter = ',', value_name = "HOST:PORT", required = true)]
     pub at: Vec<String>,

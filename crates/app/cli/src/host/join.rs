@@ -26,7 +26,7 @@ use crate::{stdout, storage};
 const UNLOCK_CREDENTIAL: &str = "/etc/credstore.encrypted/mainstay-unlock";
 
 pub fn run(args: &HostJoinArgs, output: Output) -> anyhow::Result<()> {
-    let token = token::parse(&args.token)?;
+    let token = token::parse(&args.token.concat())?;
     ensure!(
         args.name.as_ref().is_none_or(|name| *name == token.name),
         "the token is for the host {}: `mainstay host add NAME` on a control host prints one for another name",
