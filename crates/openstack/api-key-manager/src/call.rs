@@ -155,6 +155,7 @@ pub(crate) fn to_fault(error: Error) -> Fault {
         Error::Conflict(_) => Fault::conflict(text),
         Error::TooLarge { .. } => Fault::too_large(text),
         Error::OverQuota { .. } => Fault::over_quota(text),
+        Error::Busy => Fault::unavailable(text),
         Error::Vault(error) => {
             tracing::error!(%error, "the payload of a secret cannot be encrypted or decrypted");
             Fault::unavailable("The payloads of secrets are unavailable at the moment. Try again, or ask the operator.")

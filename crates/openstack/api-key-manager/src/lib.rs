@@ -3,7 +3,7 @@
 //! Secrets and containers each have a module with their own routes. Their ACLs, consumers and deletion are the same, and
 //! generic over [`call::Collection`].
 //!
-//! Out of scope: rights and other rules (crate `key-manager`). Orders, transport keys and secret stores are refused.
+//! Out of scope: rights and other rules (crate `key-manager`). Transport keys and secret stores are refused.
 
 mod acl;
 mod call;
@@ -12,6 +12,7 @@ mod container;
 mod discovery;
 mod list;
 mod metadata;
+mod order;
 mod payload;
 mod quota;
 mod secret;
@@ -42,6 +43,7 @@ pub fn routes() -> Routes<KeyManager> {
         .merge(container::routes())
         .merge(acl::routes::<Container>())
         .merge(consumer::routes::<Container>())
+        .merge(order::routes())
         .merge(quota::routes())
         .merge(unsupported::routes())
 }

@@ -11,7 +11,7 @@ use store::Record;
 use crate::call::{Call, DeferredBody};
 use crate::list::{ListQuery, PageParams};
 
-/// Barbican's quotas. The last two are always met, because orders and certificate authorities cannot be created.
+/// Barbican's quotas. The last is always met, because certificate authorities cannot be created.
 const NAMES: [&str; 5] = ["secrets", "containers", "consumers", "orders", "cas"];
 /// The role that manages quotas in Barbican's earlier default policy. It exists only if an administrator creates it.
 const QUOTA_ROLE: &str = "key-manager:service-admin";

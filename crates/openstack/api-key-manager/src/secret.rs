@@ -143,16 +143,19 @@ fn encode_for_version(call: &Call, secret: &Secret) -> Value {
     object
 }
 
+pub(crate) fn parse_expiration(text: Option<&str>) -> Result<Option<world::Wall>, Fault> {
+    let reason = "Invalid date for 'expiration'. Write it as 2030-12-31 or 2030-12-31T23:59:00Z";
+    let parse = |text: &str| api::time::parse(text).ok_or_else(|| refuse_member("expiration", reason));
+    text.filter(|text| !text.trim().is_empty()).map(parse).transpose()
+}
+
 async fn create(call: Call, DeferredBody(body): DeferredBody<SecretBody>) -> Result<Response, Fault> {
     call.require_member()?;
     let body = body?;
     if body.needs_transport_key == Some(true) {
         return Err(Fault::not_implemented(TRANSPORT_KEYS));
     }
-    let expires = body.expiration.as_deref().filter(|text| !text.trim().is_empty()).map(|text| {
-        let reason = "Invalid date for 'expiration'. Write it as 2030-12-31 or 2030-12-31T23:59:00Z";
-        api::time::parse(text).ok_or_else(|| refuse_member("expiration", reason))
-    });
+    let expires = parse_expiration(body.expiration.as_deref())?;
     let new = NewSecret {
         payload: body.decode_payload()?,
         name: body.name,
@@ -161,7 +164,7 @@ async fn create(call: Call, DeferredBody(body): DeferredBody<SecretBody>) -> Res
             algorithm: body.algorithm,
             mode: body.mode,
             bit_length: body.bit_length.and_then(|bits| u32::try_from(bits).ok()),
-            expires: expires.transpose()?,
+            expires,
         },
     };
     let id = call.keys.create_secret(&call.caller, &new).await.map_err(to_fault)?;

@@ -2,6 +2,7 @@
 
 mod access;
 mod lifetime;
+mod orders;
 mod resources;
 
 use std::sync::Arc;
@@ -125,15 +126,12 @@ fn microversion_changes_discovery_and_adds_consumers() {
 }
 
 #[test]
-fn orders_and_plugins_are_refused_by_name() {
+fn plugins_are_refused_by_name() {
     world_sim::run(async {
         let cloud = Cloud::start().await;
         let secret = cloud.store_text("a").await;
-        let refused = cloud.check(OWNER, "POST orders", json!({ "type": "key" }), 501).await;
-        assert!(refused["description"].as_str().unwrap().contains("openstack secret store"), "{refused}");
         cloud.check(OWNER, "POST secrets", json!({ "transport_key_needed": "true" }), 501).await;
         cloud.check(OWNER, &format!("GET {secret}/payload?trans_wrapped_session_key=a"), Value::Null, 501).await;
-        assert_eq!(cloud.get("orders").await, json!({ "orders": [], "total": 0 }));
     });
 }
 
@@ -150,7 +148,11 @@ fn every_post_is_idempotent() {
             (format!("{secret}/consumers"), describe_consumer("1"), "/consumers"),
             (format!("{container}/consumers"), describe_consumer("1"), "/consumers"),
             (format!("{container}/secrets"), json!({ "secret_ref": secret }), "/container_ref"),
-            (format!("{API}/orders"), json!({}), ""),
+            (
+                format!("{API}/orders"),
+                json!({ "type": "key", "meta": { "algorithm": "aes", "bit_length": 128 } }),
+                "/order_ref",
+            ),
             (format!("{API}/transport_keys"), json!({}), ""),
             (format!("{API}/secret-stores/1/preferred"), json!({}), ""),
         ];

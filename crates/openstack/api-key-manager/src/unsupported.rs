@@ -1,4 +1,4 @@
-//! The resources of Barbican that do not exist here: orders, and the transport keys and secret stores of its plugins.
+//! The resources of Barbican that do not exist here: the transport keys and secret stores of its plugins.
 
 use std::future::ready;
 
@@ -8,31 +8,24 @@ use serde_json::{Value, json};
 
 pub(crate) const TRANSPORT_KEYS: &str =
     "Transport keys are not supported by this cloud. Omit them: TLS protects payloads.";
-const ORDERS: &str = "Orders are not supported by this cloud. Generate the key yourself, for example with `openssl rand`, \
-                      and store it with `openstack secret store`.";
 
 pub(crate) fn routes() -> Routes<KeyManager> {
-    let mut routes = Routes::new(Dialect::Barbican)
+    Routes::new(Dialect::Barbican)
         .get("/v1/secret-stores", refuse_stores)
         .get("/v1/secret-stores/{id}", refuse_stores)
         .post("/v1/secret-stores/{id}/preferred", refuse_stores, Repeat::harmless())
         .delete("/v1/secret-stores/{id}/preferred", refuse_stores)
-        .all_are(Support::Refused);
-    for (plural, reason) in [("orders", ORDERS), ("transport_keys", TRANSPORT_KEYS)] {
-        let path = format!("/v1/{plural}");
-        routes = routes
-            // Tools that clean up a project list everything.
-            .get(&path, move |caller: Caller| ready(list_nothing(&caller, plural)))
-            .is(Support::AlwaysEmpty)
-            .post(&path, move |_: Caller| ready(Fault::not_implemented(reason)), Repeat::harmless())
-            .is(Support::Refused);
-    }
-    routes
+        .all_are(Support::Refused)
+        .get("/v1/transport_keys", list_transport_keys)
+        .is(Support::AlwaysEmpty)
+        .post("/v1/transport_keys", |_: Caller| ready(Fault::not_implemented(TRANSPORT_KEYS)), Repeat::harmless())
+        .is(Support::Refused)
 }
 
-fn list_nothing(caller: &Caller, plural: &str) -> Result<Json<Value>, Fault> {
-    caller.require(if plural == "orders" { "member" } else { "reader" })?;
-    Ok(Json(json!({ plural: [], "total": 0 })))
+/// Tools that clean up a project list everything.
+async fn list_transport_keys(caller: Caller) -> Result<Json<Value>, Fault> {
+    caller.require("reader")?;
+    Ok(Json(json!({ "transport_keys": [], "total": 0 })))
 }
 
 /// The status and phrase of a Barbican with one backend.

@@ -30,7 +30,11 @@ pub(super) fn walk(walk: &mut Walk<'_>) -> anyhow::Result<()> {
     os.done(&format!("secret consumer create {consumer}"))?;
     os.refused(&format!("secret delete {secret}"), "consumers")?;
     os.done(&format!("secret consumer delete {consumer}"))?;
-    os.refused("secret order create key", "Orders are not supported")?;
+    let order = os.json("secret order create --algorithm aes --bit-length 256 key")?;
+    let order = order["Order href"].as_str().unwrap_or_default();
+    let generated = os.json(&format!("secret order get {order}"))?;
+    os.done(&format!("secret delete {}", generated["Secret href"].as_str().unwrap_or_default()))?;
+    os.done(&format!("secret order delete {order}"))?;
     os.done(&format!("secret delete {secret}"))?;
     os.done(&format!("secret delete {key}"))?;
     no_row(&os.json("secret list")?, &json!({ "Status": "ACTIVE" }))

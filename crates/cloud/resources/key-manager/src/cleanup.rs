@@ -8,12 +8,13 @@ use world::TimeBounds;
 use crate::container::Container;
 use crate::index::{BY_EXPIRY, BY_PROJECT, format_expiry, format_term};
 use crate::item::{self, Item};
+use crate::order::Order;
 use crate::secret::Secret;
 
 /// The audit log's reason for [`remove_expired`].
 pub const EXPIRY_REASON: &str = "the secret has expired";
-/// A secret takes three of a transaction's 100 operations, and a container two.
-const BATCH_RECORDS_MAX: usize = 16;
+/// A secret takes three of a transaction's 100 operations, and a container or an order two.
+const BATCH_RECORDS_MAX: usize = 12;
 
 /// Removes expired secrets of `project`.
 pub fn remove_expired(reader: &Reader<'_>, txn: &mut Txn, project: &str, time: TimeBounds) -> Result<(), DecodeError> {
@@ -23,9 +24,10 @@ pub fn remove_expired(reader: &Reader<'_>, txn: &mut Txn, project: &str, time: T
     remove_first::<Secret>(reader, txn, expired.map(|(_, key)| key))
 }
 
-/// Removes secrets and containers of `project`.
+/// Removes secrets, orders and containers of `project`.
 pub fn remove_all(reader: &Reader<'_>, txn: &mut Txn, project: &str) -> Result<(), DecodeError> {
     remove_first::<Secret>(reader, txn, reader.keys_by(BY_PROJECT, &format_term::<Secret>(project)))?;
+    remove_first::<Order>(reader, txn, reader.keys_by(BY_PROJECT, &format_term::<Order>(project)))?;
     remove_first::<Container>(reader, txn, reader.keys_by(BY_PROJECT, &format_term::<Container>(project)))
 }
 

@@ -141,8 +141,8 @@ impl Item for Container {
     const DESCRIBE: Access = Access::Read;
     const DELETE: Access = Access::Manage;
 
-    fn refer_to(id: ContainerId) -> Reference {
-        Reference::Container(id)
+    fn report_missing(id: ContainerId) -> Error {
+        Error::NotFound(Reference::Container(id))
     }
 
     fn header(&self) -> &Header {

@@ -14,7 +14,7 @@ pub enum Error {
     /// The second step of the secret's creation has not happened.
     #[error("Sorry but your secret has no payload. Add one with `openstack secret update {0} PAYLOAD`.")]
     NoPayload(SecretId),
-    /// A consumer, an entry, a metadata key or a quota does not exist.
+    /// An order, a consumer, an entry, a metadata key or a quota does not exist.
     #[error("{0}")]
     PartNotFound(&'static str),
     /// The caller lacks a right.
@@ -53,6 +53,9 @@ pub enum Error {
         /// Its value.
         limit: u64,
     },
+    /// Too many key pairs are being generated.
+    #[error("Too many keys are being generated. Try again in a moment.")]
+    Busy,
     /// The vault lacks its key.
     #[error(transparent)]
     Vault(#[from] VaultError),
@@ -67,7 +70,7 @@ pub enum Error {
 impl Error {
     /// Whether the cause is in the cell, and not in the request.
     pub fn is_unavailable(&self) -> bool {
-        matches!(self, Error::Vault(_) | Error::Store(_) | Error::Damaged(_))
+        matches!(self, Error::Busy | Error::Vault(_) | Error::Store(_) | Error::Damaged(_))
     }
 }
 

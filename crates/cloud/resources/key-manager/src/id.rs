@@ -13,6 +13,11 @@ world::uuid_id! {
     pub struct ContainerId;
 }
 
+world::uuid_id! {
+    /// The id of an order.
+    pub struct OrderId;
+}
+
 /// A secret or a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reference {

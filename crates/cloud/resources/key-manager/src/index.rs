@@ -5,6 +5,7 @@ use world::Wall;
 
 use crate::container::Container;
 use crate::item::Item;
+use crate::order::Order;
 use crate::payload::EncryptedPayload;
 use crate::secret::Secret;
 
@@ -22,6 +23,7 @@ pub fn indexes() -> Vec<Index> {
     vec![
         Index::of::<Secret>(BY_PROJECT, add_project),
         Index::of::<Container>(BY_PROJECT, add_project),
+        Index::of::<Order>(BY_PROJECT, add_project),
         Index::of::<Secret>(BY_ACL_USER, add_acl_users),
         Index::of::<Container>(BY_ACL_USER, add_acl_users),
         Index::of::<Secret>(BY_EXPIRY, |secret, terms| {

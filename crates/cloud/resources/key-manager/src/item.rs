@@ -8,13 +8,12 @@ use world::TimeBounds;
 
 use crate::error::Error;
 use crate::header::{Access, Header};
-use crate::id::Reference;
 use crate::quota::{self, Resource};
 
 /// Bounds the ACL, the consumers, the metadata and the entries of one record together.
 const RECORD_BYTES_MAX: usize = 64 << 10;
 
-/// A secret or a container.
+/// A secret, a container or an order.
 pub trait Item: Record<Id: Copy + FromStr + Send + Sync> + Clone + PartialEq + Send + Sync {
     /// The quota that counts it.
     const RESOURCE: Resource;
@@ -23,8 +22,8 @@ pub trait Item: Record<Id: Copy + FromStr + Send + Sync> + Clone + PartialEq + S
     /// The right to delete it.
     const DELETE: Access;
 
-    /// The reference for an id.
-    fn refer_to(id: Self::Id) -> Reference;
+    /// The error for an id that does not exist.
+    fn report_missing(id: Self::Id) -> Error;
 
     /// Its owner, name, ACL and consumers.
     fn header(&self) -> &Header;
@@ -57,15 +56,24 @@ pub(crate) fn list_counts<I: Item>(item: &I) -> Counts {
 /// The unexpired item with this id.
 pub(crate) fn find<I: Item>(reader: &Reader<'_>, id: I::Id, time: TimeBounds) -> Result<(I, Revision), Error> {
     let found = reader.get::<I>(&id)?.filter(|(item, _)| !item.may_have_expired(time));
-    let mut found = found.ok_or(Error::NotFound(I::refer_to(id)))?;
+    let mut found = found.ok_or_else(|| I::report_missing(id))?;
     found.0.drop_dangling(reader);
     Ok(found)
 }
 
 pub(crate) fn create<I: Item>(reader: &Reader<'_>, txn: &mut Txn, item: &I) -> Result<(), Error> {
-    quota::charge(reader, txn, &item.header().project, I::RESOURCE, 1)?;
-    txn.absent(item.key());
-    put(txn, item)
+    create_all(reader, txn, &[item])
+}
+
+/// Creates items of one project, if its quota admits them all.
+pub(crate) fn create_all<I: Item>(reader: &Reader<'_>, txn: &mut Txn, items: &[&I]) -> Result<(), Error> {
+    let Some(first) = items.first() else { return Ok(()) };
+    quota::charge(reader, txn, &first.header().project, I::RESOURCE, items.len())?;
+    for item in items {
+        txn.absent(item.key());
+        put(txn, *item)?;
+    }
+    Ok(())
 }
 
 /// Replaces `old`, which was read at `revision`.

@@ -20,6 +20,8 @@ pub enum Resource {
     Containers,
     /// The consumers of a project's secrets and containers.
     Consumers,
+    /// Orders.
+    Orders,
 }
 
 impl Resource {
@@ -29,6 +31,7 @@ impl Resource {
             Resource::Secrets => "secrets",
             Resource::Containers => "containers",
             Resource::Consumers => "consumers",
+            Resource::Orders => "orders",
         }
     }
 

@@ -151,8 +151,8 @@ impl Item for Secret {
     const DESCRIBE: Access = Access::DescribeSecret;
     const DELETE: Access = Access::DeleteSecret;
 
-    fn refer_to(id: SecretId) -> Reference {
-        Reference::Secret(id)
+    fn report_missing(id: SecretId) -> Error {
+        Error::NotFound(Reference::Secret(id))
     }
 
     fn header(&self) -> &Header {

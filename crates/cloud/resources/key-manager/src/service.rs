@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use auth::{Caller, ProjectId};
+use keypairs::KeyGenerator;
 use secrets::{Subject, Vault};
 use store::{CommitHook, Hookable, Reader, Record, Revision, Txn, View, Writer};
 use world::World;
@@ -33,10 +34,11 @@ pub enum ListScope {
     Shared,
 }
 
-/// The key manager. It has no state of its own, and cloning is cheap.
+/// The key manager. Cloning is cheap.
 #[derive(Clone)]
 pub struct KeyManager {
-    world: World,
+    pub(crate) world: World,
+    pub(crate) generator: KeyGenerator,
     view: Writer,
     vault: Vault,
 }
@@ -50,7 +52,7 @@ impl Hookable for KeyManager {
 impl KeyManager {
     /// A key manager that reads and writes `view`.
     pub fn new(world: &World, view: &Arc<View>, vault: Vault) -> KeyManager {
-        KeyManager { world: world.clone(), view: Writer::new(view), vault }
+        KeyManager { world: world.clone(), generator: KeyGenerator::default(), view: Writer::new(view), vault }
     }
 
     /// Its view, for [quotas](crate::quota).
@@ -150,6 +152,17 @@ impl KeyManager {
 
     /// Creates a secret in the caller's project.
     pub async fn create_secret(&self, caller: &Caller, new: &NewSecret) -> Result<SecretId, Error> {
+        let secret = self.build_secret(caller, new)?;
+        self.purge_expired(&secret.header.project).await?;
+        let decided = self.view.decide(|reader, txn| {
+            item::create(reader, txn, &secret)?;
+            new.payload.iter().try_for_each(|payload| self.store_payload(reader, txn, &secret, payload))
+        });
+        decided.await?;
+        Ok(secret.id)
+    }
+
+    pub(crate) fn build_secret(&self, caller: &Caller, new: &NewSecret) -> Result<Secret, Error> {
         let secret = Secret {
             id: SecretId::random(&self.world),
             header: Header::new(caller, new.name.as_deref(), self.world.wall())?,
@@ -161,13 +174,7 @@ impl KeyManager {
             let reason = "'expiration' is before current time. A time without a zone is in UTC";
             return Err(Error::Invalid { property: "expiration", reason });
         }
-        self.purge_expired(&secret.header.project).await?;
-        let decided = self.view.decide(|reader, txn| {
-            item::create(reader, txn, &secret)?;
-            new.payload.iter().try_for_each(|payload| self.store_payload(reader, txn, &secret, payload))
-        });
-        decided.await?;
-        Ok(secret.id)
+        Ok(secret)
     }
 
     /// Adds the payload to a secret that was created without one.
@@ -273,7 +280,7 @@ impl KeyManager {
         Ok(decided.await?.value)
     }
 
-    fn store_payload(
+    pub(crate) fn store_payload(
         &self,
         reader: &Reader<'_>,
         txn: &mut Txn,
@@ -288,7 +295,7 @@ impl KeyManager {
     }
 
     /// Frees the quota that expired secrets hold. The tenant cannot, since they are hidden.
-    async fn purge_expired(&self, project: &ProjectId) -> Result<(), Error> {
+    pub(crate) async fn purge_expired(&self, project: &ProjectId) -> Result<(), Error> {
         // Without the commit hook and the caller's origin: these commits are not the effect of the request.
         let view: &View = &self.view;
         for _ in 0..PURGE_BATCHES_MAX {

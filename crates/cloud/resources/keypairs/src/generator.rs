@@ -7,6 +7,7 @@ use auth::UserId;
 use parking_lot::Mutex;
 use telemetry::Cx;
 use world::permits::{Permit, Permits};
+use world::{Mono, World};
 
 use crate::error::KeyPairError;
 use crate::keypair::{KeyPair, KeyType, NewKeyPair};
@@ -21,7 +22,7 @@ const PER_USER_MAX: usize = 2;
 
 /// Generates key pairs off the request threads, a few at a time.
 #[derive(Clone)]
-pub(crate) struct KeyGenerator {
+pub struct KeyGenerator {
     running: Permits,
     waiting: Permits,
     /// The limits of each user with a pending request.
@@ -63,13 +64,18 @@ impl KeyGenerator {
     }
 
     /// Waits until a key pair can be generated for the user.
-    async fn acquire_permits(&self, cx: &Cx, user: &UserId) -> Result<GenerationPermits, KeyPairError> {
+    async fn acquire_permits(
+        &self,
+        world: &World,
+        deadline: Mono,
+        user: &UserId,
+    ) -> Result<GenerationPermits, KeyPairError> {
         let busy = || KeyPairError::Busy("Too many key pairs are being generated. Try again in a moment.".into());
         let user = self.user(user);
         let request = user.requests.try_acquire().ok_or_else(busy)?;
-        let queue_slot = cx.world().timeout_at(cx.deadline(), user.queue_slots.acquire()).await.map_err(|_| busy())?;
+        let queue_slot = world.timeout_at(deadline, user.queue_slots.acquire()).await.map_err(|_| busy())?;
         let waiting = self.waiting.try_acquire().ok_or_else(busy)?;
-        let running = cx.world().timeout_at(cx.deadline(), self.running.acquire()).await.map_err(|_| busy())?;
+        let running = world.timeout_at(deadline, self.running.acquire()).await.map_err(|_| busy())?;
         Ok((user, [request, queue_slot, waiting, running]))
     }
 
@@ -80,13 +86,24 @@ impl KeyGenerator {
         name: &str,
         kind: KeyType,
     ) -> Result<NewKeyPair, KeyPairError> {
-        let permits = self.acquire_permits(cx, user).await?;
         let world = cx.world().clone();
-        let (user, name) = (user.clone(), name.to_owned());
+        let (owner, name) = (user.clone(), name.to_owned());
+        self.run(cx.world(), cx.deadline(), user, move || KeyPair::generate(&world, &owner, &name, kind)).await
+    }
+
+    /// Runs any generation of a key for the user. It fails if that cannot begin by `deadline`.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        world: &World,
+        deadline: Mono,
+        user: &UserId,
+        work: impl FnOnce() -> Option<T> + Send + 'static,
+    ) -> Result<T, KeyPairError> {
+        let permits = self.acquire_permits(world, deadline, user).await?;
         let generate = move || {
             // Generation continues if the client disconnects, and holds its permits until it ends.
             let _permits = permits;
-            KeyPair::generate(&world, &user, &name, kind)
+            work()
         };
         let generated = match tokio::runtime::Handle::try_current() {
             Ok(runtime) => runtime.spawn_blocking(generate).await.ok().flatten(),
@@ -103,7 +120,6 @@ mod tests {
 
     use futures_util::FutureExt;
     use futures_util::future::{join, join_all};
-    use telemetry::Ring;
 
     use super::*;
 
@@ -111,11 +127,11 @@ mod tests {
     fn busy_user_does_not_starve_other_users() {
         world_sim::run(async {
             let world = world_sim::world();
-            let cx = Cx::root(&Ring::new(&world, "test"), None, world.now() + Duration::from_secs(10));
+            let deadline = world.now() + Duration::from_secs(10);
             let (generator, [one, other]) =
                 (KeyGenerator::default(), ["one", "other"].map(|id| id.parse::<UserId>().unwrap()));
             let running = [generator.running.acquire().await, generator.running.acquire().await];
-            let acquire = async |user| generator.acquire_permits(&cx, user).await.map(drop);
+            let acquire = async |user| generator.acquire_permits(&world, deadline, user).await.map(drop);
             let mut many = Box::pin(join_all((0..WAITING_MAX).map(|_| acquire(&one))));
             assert!(many.as_mut().now_or_never().is_none());
             assert_eq!(generator.waiting.held(), PER_USER_MAX);

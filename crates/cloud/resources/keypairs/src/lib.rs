@@ -17,7 +17,9 @@ mod service;
 mod x509;
 
 pub use error::KeyPairError;
+pub use generator::KeyGenerator;
 pub use keypair::{KEY_PAIRS, KeyPair, KeyType, NewKeyPair, of_user, remove_of_user, required};
+pub use private_key::generate_rsa;
 pub use service::{KeyPairs, insert};
 
 store::tables! {

@@ -11,7 +11,12 @@ const BITS: usize = 2048;
 
 /// A new key, drawn from `world`. This takes some tenths of a second.
 pub(crate) fn generate(world: &World) -> Option<PrivateKey> {
-    PrivateKey::new(&mut WorldRng(world), BITS).ok()
+    generate_rsa(world, BITS)
+}
+
+/// A new key of any size.
+pub fn generate_rsa(world: &World, bits: usize) -> Option<PrivateKey> {
+    PrivateKey::new(&mut WorldRng(world), bits).ok()
 }
 
 struct WorldRng<'a>(&'a World);
