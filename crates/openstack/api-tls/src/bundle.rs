@@ -3,6 +3,7 @@
 //! Content that OpenSSL would refuse is refused here, because HAProxy would then reject the whole balancer. Expiry, names and the
 //! completeness of a chain are the tenant's concern, as in Octavia. Pure, and the work for one input is bounded.
 
+mod ber;
 mod decrypt;
 mod error;
 mod items;

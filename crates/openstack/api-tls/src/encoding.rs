@@ -70,7 +70,9 @@ pub fn private_keys(file: &[u8]) -> Result<Vec<PrivateKeyDer<'static>>, Encoding
     for block in blocks(file)? {
         match block {
             // The content decides the format: some tools write PKCS#8 under the label of PKCS#1.
-            Block::Key(der) => found.push(PrivateKeyDer::try_from(der).map_err(|_| EncodingError::Damaged)?),
+            Block::Key(der) => {
+                found.push(PrivateKeyDer::try_from(crate::ec_key::complete(der)).map_err(|_| EncodingError::Damaged)?);
+            }
             Block::Pkcs12(_) => absence = EncodingError::Pkcs12,
             Block::EncryptedKey(_) => absence = EncodingError::EncryptedKey,
             Block::Unsupported(EncodingError::OpenSshKey) => absence = EncodingError::OpenSshKey,

@@ -10,6 +10,7 @@
 
 pub mod bundle;
 mod chain;
+mod ec_key;
 pub mod encoding;
 mod files;
 mod reload;

@@ -15,12 +15,24 @@ use rustls::pki_types::PrivateKeyDer;
 use super::error::BundleError;
 use crate::encoding::{EncodingError, EncryptedKey, decode_base64};
 
-/// The most iterations of all key derivations for one archive or key: a fraction of a second. OpenSSL uses 2,048 for each.
-const ITERATIONS_MAX: u64 = 650_000;
+/// The most iterations of all key derivations for one archive or key: a fraction of a second. OpenSSL uses 2,048 for each, and
+/// current advice is 600,000, for the key and for the certificates.
+const ITERATIONS_MAX: u64 = 1_300_000;
 const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
 const SHROUDED_KEY_BAG: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.10.1.2");
 
-pub(super) fn open_archive(der: &[u8], passphrase: &str) -> Result<Pkcs12Archive, BundleError> {
+pub(super) fn open_archive(ber: &[u8], passphrase: &str) -> Result<Pkcs12Archive, BundleError> {
+    match open_der(ber, passphrase) {
+        // The MAC may be the obstacle too: PBMAC1 is unknown to the reader, and the iterations of any MAC count toward the limit.
+        Err(error @ (BundleError::DamagedArchive | BundleError::UnsupportedEncryption)) => {
+            let rewritten = super::ber::rewrite_archive(ber).filter(|der| der != ber).ok_or(error)?;
+            open_der(&rewritten, passphrase)
+        }
+        other => other,
+    }
+}
+
+fn open_der(der: &[u8], passphrase: &str) -> Result<Pkcs12Archive, BundleError> {
     // With scrypt, the file would choose the amount of memory.
     let limits = Pkcs12Limits::default().max_kdf_cost(ITERATIONS_MAX).allow_scrypt(false);
     Pkcs12Archive::from_pkcs12_with_limits(der, passphrase, &limits).map_err(|error| {

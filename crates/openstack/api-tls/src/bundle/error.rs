@@ -41,7 +41,7 @@ pub enum BundleError {
     UnsupportedEncryption,
     /// An archive that cannot be decoded.
     #[error(
-        "is a PKCS#12 archive that is damaged, or not in DER. Upload it in base64, or store the output of \
+        "is a PKCS#12 archive that is damaged, or has a wrong passphrase. Upload it in base64, or store the output of \
          `openssl pkcs12 -in FILE -noenc`"
     )]
     DamagedArchive,

@@ -4,6 +4,7 @@ use rustls::pki_types::CertificateDer;
 use x509_parser::asn1_rs::{Any, Class, FromBer};
 use x509_parser::revocation_list::CertificateRevocationList;
 
+use super::ber::split_fields;
 use super::decrypt;
 use super::error::BundleError;
 use crate::chain::Certificate;
@@ -36,6 +37,7 @@ impl Items {
         }
         check_count("private keys", items.keys.len(), KEYS_MAX)?;
         check_count("revocation lists", items.revocations.len(), REVOCATION_LISTS_MAX)?;
+        items.keys = items.keys.into_iter().map(crate::ec_key::complete).collect();
         Ok(items)
     }
 
@@ -105,16 +107,4 @@ fn unpack_pkcs7(ber: &[u8]) -> Option<Vec<&[u8]>> {
     let content = split_fields(ber)?.into_iter().find(is_tagged)?;
     let signed_data = *split_fields(content)?.first()?;
     split_fields(split_fields(signed_data)?.into_iter().find(is_tagged)?)
-}
-
-/// The encoded fields of a constructed ASN.1 value.
-fn split_fields(ber: &[u8]) -> Option<Vec<&[u8]>> {
-    let mut content = Any::from_ber(ber).ok()?.1.data;
-    let mut fields = Vec::new();
-    while !content.is_empty() {
-        let rest = Any::from_ber(content).ok()?.0;
-        fields.push(&content[..content.len() - rest.len()]);
-        content = rest;
-    }
-    Some(fields)
 }

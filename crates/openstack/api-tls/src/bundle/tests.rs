@@ -113,6 +113,24 @@ fn keys_and_signatures_must_suit_openssl() {
 }
 
 #[test]
+fn files_of_java_programs_are_read() {
+    let files = Files::new();
+    for curve in ["P-256", "P-384", "P-521"] {
+        files.issue("leaf", &format!("{ISSUER} -newkey ec -pkeyopt ec_paramgen_curve:{curve}"));
+        files.run("openssl ec -in leaf.key -no_public -out bare.key");
+        let archive = "openssl pkcs12 -export -in leaf -inkey bare.key -passout pass:";
+        for script in ["cat leaf bare.key", "cat leaf; openssl pkcs8 -topk8 -nocrypt -in bare.key", archive] {
+            assert_eq!(files.parse(&[script], "").err(), None, "{curve}: {script}");
+        }
+        assert_eq!(crate::encoding::private_keys(&files.run("cat bare.key")).unwrap().len(), 1);
+    }
+    // From `KeyStore.store` of Bouncy Castle 1.72.
+    let script = format!("echo '{}'", include_str!("bouncy-castle.p12.txt"));
+    assert_eq!(files.parse(&[&script], "secret").unwrap().summary.names, ["web.example"]);
+    assert_eq!(files.parse(&[&script], "other").err(), Some(BundleError::WrongPassphrase));
+}
+
+#[test]
 fn unusable_secret_is_refused_with_its_cause() {
     let files = Files::new();
     let encrypt = "openssl pkcs8 -topk8 -in leaf.key -passout pass:secret";
@@ -123,7 +141,7 @@ fn unusable_secret_is_refused_with_its_cause() {
         ("head -n 3 leaf", "damaged PEM block"),
         ("openssl req -new -key leaf.key -subj /CN=x", "certificate request"),
         ("openssl pkcs12 -export -in leaf -inkey leaf.key -passout pass: | head -c 400", "archive that is damaged"),
-        (&format!("{encrypt} -iter 650001"), "too many iterations"),
+        (&format!("{encrypt} -iter 1300001"), "too many iterations"),
         (&format!("{encrypt} -scrypt"), "unsupported algorithm"),
         (&format!("{encrypt}; {encrypt}; {encrypt}"), "more than 2 encrypted keys"),
     ] {
