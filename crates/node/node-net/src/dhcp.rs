@@ -175,7 +175,10 @@ fn routes(lease: &Lease) -> Vec<u8> {
     };
     let default = default.map(|gateway| (Ipv4Net::default(), gateway));
     let mut bytes = Vec::new();
-    for (net, hop) in std::iter::once(metadata).chain(lease.routes.iter().copied()).chain(default) {
+    // A gateway outside the subnet needs a route of its own, before those that use it.
+    let outside = lease.gateway.filter(|gateway| !lease.address.contains(gateway));
+    let to_gateway = outside.map(|gateway| (Ipv4Net::from(gateway), Ipv4Addr::UNSPECIFIED));
+    for (net, hop) in to_gateway.into_iter().chain([metadata]).chain(lease.routes.iter().copied()).chain(default) {
         let significant = usize::from(net.prefix_len().div_ceil(8));
         bytes.push(net.prefix_len());
         bytes.extend_from_slice(&net.network().octets()[..significant]);

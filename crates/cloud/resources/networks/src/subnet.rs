@@ -179,14 +179,27 @@ fn check_modes(subnet: &Subnet) -> Result<(), NetError> {
     Ok(())
 }
 
-fn check_gateway(cidr: &IpNet, gateway: Option<IpAddr>) -> Result<(), NetError> {
-    match gateway {
-        // The gateway of a single-address CIDR lies outside it.
-        Some(gateway) if !address::is_router(cidr, gateway) && address::default_gateway(cidr) != Some(gateway) => {
-            invalid(format!("Gateway is not valid on subnet. {gateway} is not a host address of {cidr}."))
-        }
-        Some(_) | None => Ok(()),
+fn check_gateway(subnet: &Subnet, network: &Network) -> Result<(), NetError> {
+    let cidr = &subnet.cidr;
+    let Some(gateway) = subnet.gateway else { return Ok(()) };
+    // The gateway of a single-address CIDR lies outside it.
+    if address::is_router(cidr, gateway) || address::default_gateway(cidr) == Some(gateway) {
+        return Ok(());
     }
+    let is_unicast = !gateway.is_unspecified() && !gateway.is_loopback() && !gateway.is_multicast();
+    let is_special = gateway == METADATA || gateway == Ipv4Addr::BROADCAST;
+    let is_outside =
+        !cidr.contains(&gateway) && gateway.is_ipv4() == cidr.addr().is_ipv4() && is_unicast && !is_special;
+    // A hoster's router is often on the link, but not in the rented block. On other networks nothing would answer for it.
+    if is_outside && (network.provider.is_some() || network.external) {
+        return Ok(());
+    }
+    let hint = if is_outside {
+        " Only a provider network or an external one can have a gateway outside its subnet."
+    } else {
+        ""
+    };
+    invalid(format!("Gateway is not valid on subnet. {gateway} is not a host address of {cidr}.{hint}"))
 }
 
 fn check_pool_count(plan: &Plan<'_>, pools: &[Pool]) -> Result<(), NetError> {
@@ -288,7 +301,7 @@ fn build(plan: &mut Plan<'_>, network: &Network, new: NewSubnet, pending: &[Subn
     };
     check_cidr(&cidr)?;
     let subnet = described(plan, network, new, project, (cidr, subnet_pool));
-    check_gateway(&subnet.cidr, subnet.gateway)?;
+    check_gateway(&subnet, network)?;
     check_dhcp(&subnet)?;
     check_modes(&subnet)?;
     check_pool_count(plan, &subnet.pools)?;
@@ -351,6 +364,9 @@ pub fn update(plan: &mut Plan<'_>, id: SubnetId, change: Change) -> Result<Subne
     {
         change_gateway(plan, &subnet, gateway)?;
         subnet.gateway = gateway;
+        if let Some((network, _)) = plan.reader.get::<Network>(&subnet.network)? {
+            check_gateway(&subnet, &network)?;
+        }
     }
     subnet.standard.name = change.name.unwrap_or(subnet.standard.name);
     subnet.standard.description = change.description.unwrap_or(subnet.standard.description);
@@ -372,7 +388,6 @@ pub fn update(plan: &mut Plan<'_>, id: SubnetId, change: Change) -> Result<Subne
         check_routes(&subnet)?;
     }
     subnet.service_types = change.service_types.unwrap_or(subnet.service_types);
-    check_gateway(&subnet.cidr, subnet.gateway)?;
     check_dhcp(&subnet)?;
     check_modes(&subnet)?;
     check_pools(&subnet)?;

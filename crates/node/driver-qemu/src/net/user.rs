@@ -85,7 +85,7 @@ fn options(network: &NetworkState, port: PortId) -> String {
     let mut out = format!(",dns={METADATA}");
     for subnet in &network.spec.subnets {
         let own = addresses.iter().map(IpNet::addr).find(|address| subnet.cidr.contains(address));
-        match (subnet.cidr, subnet.gateway, own) {
+        match (subnet.cidr, subnet.gateway.filter(|gateway| subnet.cidr.contains(gateway)), own) {
             (IpNet::V4(cidr), gateway, Some(IpAddr::V4(own))) if !out.contains(",net=") => {
                 // QEMU's own address must be in the subnet and differ from the guest's.
                 let host = match gateway {

@@ -132,3 +132,10 @@ fn empty_options_remove_routes() {
     assert!(has(&lease(), &[3, 4, 10, 1]) && !has(&without("router"), &[3, 4, 10, 1]));
     assert!(has(&lease(), &all) && !has(&without("classless-static-route"), &all));
 }
+
+#[test]
+fn gateway_outside_the_subnet_is_on_the_link() {
+    let lease = Lease { gateway: Some([192, 0, 2, 254].into()), ..lease() };
+    let all = routes(&lease);
+    assert!(all.starts_with(&[32, 192, 0, 2, 254, 0, 0, 0, 0]) && all.ends_with(&[0, 192, 0, 2, 254]));
+}

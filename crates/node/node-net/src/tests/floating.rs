@@ -46,6 +46,26 @@ fn floating_ip_works_both_ways_from_everywhere() {
 }
 
 #[test]
+fn gateway_may_be_outside_the_external_subnet() {
+    let hosts = Hosts::new("fo", &["node-2"]);
+    let world = Physical::new(&hosts, &[0, 1]);
+    world.0.ip(&["address", "flush", "to", "203.0.113.1"]);
+    world.0.ip(&["address", "add", "198.51.100.254/32", "dev", "br0"]);
+    world.0.ip(&["address", "add", "fe80::1/64", "dev", "br0", "nodad"]);
+    world.0.ip(&["route", "add", "203.0.113.0/24", "dev", "br0"]);
+    world.report_client_addresses(7);
+    let mut topology = Topology::new(100, &[&[0, 1, 1]], 2);
+    gateway(&mut topology, "10", 0);
+    topology.router.gateway.as_mut().unwrap().next_hops =
+        ["198.51.100.254", "fe80::1"].map(|it| it.parse().unwrap()).into();
+    assign_floating_ip(&mut topology, (0, 2), 52);
+    topology.ensure(&hosts);
+    for (port, last) in [(0, 10), (1, 10), (2, 52)] {
+        assert_eq!(seen_as(&topology.guest(&hosts, 0, port), WORLD, 7), external_address(last).to_string());
+    }
+}
+
+#[test]
 fn connections_end_with_their_floating_address() {
     let hosts = Hosts::new("fy", &["node-2"]);
     let world = Physical::new(&hosts, &[0, 1]);

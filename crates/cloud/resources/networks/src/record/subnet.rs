@@ -109,9 +109,11 @@ impl Subnet {
         self.service_types.is_empty() || self.service_types.iter().any(|kind| kind.starts_with(COMPUTE))
     }
 
-    /// The gateway, if it is on-link. That of a single-address CIDR is not.
+    /// The gateway, if it is on-link. The default of a single-address CIDR is not.
     pub fn on_link_gateway(&self) -> Option<IpAddr> {
-        self.gateway.filter(|gateway| self.cidr.contains(gateway))
+        self.gateway.filter(|gateway| {
+            self.cidr.contains(gateway) || Some(*gateway) != crate::address::default_gateway(&self.cidr)
+        })
     }
 
     /// 4 or 6.

@@ -188,3 +188,24 @@ async fn gateways_get_addresses_of_new_ip_versions() {
         }
     }
 }
+
+#[tokio::test]
+async fn only_the_sites_gateway_may_be_outside_its_subnet() {
+    let cell = cell().await;
+    let external = cell.external().await;
+    let inner = cell.network(&admin(), "inner").await.id;
+    for (network, range, gateway, is_valid) in [
+        (external, "198.51.100.16/28", "192.0.2.254", true),
+        (external, "2001:db8:5::/64", "fe80::1", true),
+        (external, "198.51.100.32/28", "198.51.100.47", false),
+        (external, "198.51.100.32/28", "fe80::1", false),
+        (external, "198.51.100.32/28", "169.254.169.254", false),
+        (inner, "198.51.100.32/28", "192.0.2.254", false),
+    ] {
+        let gateway = gateway.parse().unwrap();
+        let minimal = subnet::NewSubnet::minimal(network, subnet::Range::Own(range.parse().unwrap()));
+        let new = subnet::NewSubnet { gateway: subnet::Gateway::At(gateway), ..minimal };
+        let created = cell.cloud.decide(&admin(), |plan| subnet::create(plan, new.clone())).await;
+        assert_eq!(created.ok().and_then(|subnet| subnet.on_link_gateway()), is_valid.then_some(gateway));
+    }
+}
