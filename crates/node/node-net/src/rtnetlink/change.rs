@@ -323,7 +323,11 @@ impl Encoder<'_> {
                     IpAddr::V4(address) => InfoVxlan::Local(address),
                     IpAddr::V6(address) => InfoVxlan::Local6(address),
                 };
-                let data = vec![InfoVxlan::Id(*id), address, InfoVxlan::Learning(false), InfoVxlan::Port(local.port())];
+                let mut data =
+                    vec![InfoVxlan::Id(*id), address, InfoVxlan::Learning(false), InfoVxlan::Port(local.port())];
+                // Between two nodes of one machine, the kernel's shortcut retains the sender's conntrack entry, so the receiver
+                // drops all replies. Linux before 6.5 ignores this attribute.
+                data.extend(local.ip().is_loopback().then_some(InfoVxlan::Localbypass(false)));
                 (InfoKind::Vxlan, InfoData::Vxlan(data))
             }
             LinkType::Ifb => return Ok(vec![LinkInfo::Kind(InfoKind::Ifb)]),
