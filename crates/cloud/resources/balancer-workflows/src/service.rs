@@ -1,5 +1,6 @@
 //! The service that the API calls.
 
+mod import;
 mod restore;
 
 use std::sync::Arc;

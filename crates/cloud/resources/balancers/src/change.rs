@@ -2,6 +2,7 @@
 
 mod balancer;
 mod edit;
+pub mod import;
 mod listener;
 mod member;
 mod monitor;
@@ -45,6 +46,8 @@ pub struct Draft {
     pub object: Uuid,
     before: Option<BalancerTree>,
     is_removal: bool,
+    /// Whether its objects exist already in another cloud.
+    may_exceed_quota: bool,
     /// The files that the request names.
     files: BTreeMap<TlsFileId, Arc<Content>>,
 }
@@ -90,7 +93,7 @@ pub fn decide(
         validate::check_subnets(plan.reader(), &tree, before.as_ref())?;
     }
     let files = edit.references.collect_contents(plan.reader(), &tree.balancer)?;
-    Ok(Draft { tree, object, before, is_removal, files })
+    Ok(Draft { tree, object, before, is_removal, may_exceed_quota: false, files })
 }
 
 /// The balancer that `request` refers to, if it refers to one.
@@ -225,7 +228,11 @@ impl Draft {
         }
         for kind in ObjectKind::ALL {
             let before = self.before.as_ref().map_or(0, |before| before.count(kind));
-            quota::charge(reader, &mut txn, &balancer.project, kind, (before, self.tree.count(kind)))?;
+            if self.may_exceed_quota {
+                quota::count(&mut txn, &balancer.project, kind, self.tree.count(kind) - before);
+            } else {
+                quota::charge(reader, &mut txn, &balancer.project, kind, (before, self.tree.count(kind)))?;
+            }
         }
         if writer.write_batch(reader, &mut txn, balancer, &self.files)? == Progress::Partial {
             let text = "The request has too many certificates for one step. Create the load balancer and its pools first, \

@@ -34,8 +34,8 @@ pub mod tls;
 pub mod tls_file;
 mod tree;
 
-pub use change::restore;
 pub use change::{AcceptedChange, Draft, decide, remove};
+pub use change::{import, restore};
 pub use choice::{
     ActionType, Algorithm, Choice, Comparison, HttpMethod, HttpVersion, ListenerProtocol, MonitorType, OperatingStatus,
     PersistenceType, PoolProtocol, Provider, ProvisioningStatus, RuleType,

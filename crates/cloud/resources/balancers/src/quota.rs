@@ -136,6 +136,13 @@ pub(crate) fn charge(
     Ok(())
 }
 
+/// Adds `count` to the usage of `project`, whatever its limit.
+pub(crate) fn count(txn: &mut Txn, project: &ProjectId, kind: ObjectKind, count: usize) {
+    if count > 0 {
+        txn.add(keys::usage(project, kind), amount(count), None);
+    }
+}
+
 /// Subtracts `count` from the usage of `project`.
 pub(crate) fn release(txn: &mut Txn, project: &ProjectId, kind: ObjectKind, count: usize) {
     if count > 0 {

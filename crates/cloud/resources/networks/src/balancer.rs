@@ -91,6 +91,33 @@ pub fn attach_vip(
     adopt(plan, balancer, id, role, None)
 }
 
+/// Attaches an imported port, in any state of its import, as the unbound VIP port of an imported load balancer.
+pub fn attach_imported_vip(plan: &mut Plan<'_>, balancer: BalancerId, id: PortId) -> Result<Port, NetError> {
+    let (mut port, revision) = plan::owned::<Port>(plan.reader, plan.requester, &id)?;
+    if !port.device_id().is_empty() {
+        return Err(NetError::in_use(
+            NetResourceKind::Port,
+            &id,
+            format!("it is attached to the device {}", port.device_id()),
+        ));
+    }
+    // As an adopted port it outlasts the load balancer, with its floating IP, so that a rollback can be reversed.
+    port.holder = Holder::Balancer { balancer, node: None, role: BalancerPortRole::AdoptedVip };
+    plan.txn.replace(port.key(), revision, port.encode());
+    Ok(port)
+}
+
+/// Makes the VIP port of an imported load balancer one that is deleted with it.
+pub fn own_imported_vip(plan: &mut Plan<'_>, balancer: BalancerId) -> Result<(), NetError> {
+    for (mut port, revision) in ports_of(plan.reader, balancer)? {
+        if let Holder::Balancer { role: role @ BalancerPortRole::AdoptedVip, .. } = &mut port.holder {
+            *role = BalancerPortRole::CreatedVip;
+            plan.txn.replace(port.key(), revision, port.encode());
+        }
+    }
+    Ok(())
+}
+
 fn adopt(
     plan: &mut Plan<'_>,
     balancer: BalancerId,

@@ -67,8 +67,15 @@ pub fn write_next(
     }
     plan.merge(txn);
     if stage != RestoreStage::Files {
-        Draft { tree, object: deleted.root.id, before, is_removal: false, files: BTreeMap::new() }
-            .write(plan, writer)?;
+        Draft {
+            tree,
+            object: deleted.root.id,
+            before,
+            is_removal: false,
+            may_exceed_quota: false,
+            files: BTreeMap::new(),
+        }
+        .write(plan, writer)?;
     }
     Ok(stage)
 }

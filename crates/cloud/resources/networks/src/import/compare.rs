@@ -136,8 +136,9 @@ pub(super) fn compare_records(reader: &Reader<'_>, blueprint: &Blueprint) -> Res
 
 fn compare_ports(both: Comparison<'_, Port>) -> Vec<&'static str> {
     let has_name = both.stored.dhcp.is_of_server || both.stored.dhcp.host_name == both.wanted.dhcp.host_name;
-    // A trunk compares its own subports.
-    let has_device = both.stored.subport().is_some() || both.stored.device_id() == both.wanted.device_id();
+    // A trunk compares its own subports, and a load balancer is an item of its own.
+    let is_vip = both.stored.balancer().is_some() && both.wanted.device_id().is_empty();
+    let has_device = is_vip || both.stored.subport().is_some() || both.stored.device_id() == both.wanted.device_id();
     // The checks below compare the first of these in their own way, and the cell sets the others.
     let Port { standard, fixed_ips, groups, dhcp, holder, trunk, requested_node, binding_profile, .. } =
         both.stored.clone();
