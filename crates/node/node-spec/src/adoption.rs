@@ -10,6 +10,9 @@ world::uuid_id! {
     pub struct AdoptionId;
 }
 
+/// The end of the name of a server's first ephemeral disk in Nova's pool.
+pub const EPHEMERAL_SUFFIX: &str = "_disk.eph0";
+
 /// An RBD image of OpenStack.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignImage {

@@ -277,6 +277,8 @@ const AGENT: &str = "hw_qemu_guest_agent";
 pub const REQUIRE_QUIESCE: &str = "os_require_quiesce";
 /// Present if the NICs need the PCI slots that libvirt assigns. Only the cell sets it, for imported servers. Format 4.
 pub const LIBVIRT_NIC_SLOTS: &str = "libvirt_nic_slots";
+/// The seconds for which a stop waits for the guest. Only the cell reads it. Format 5.
+pub const SHUTDOWN_TIMEOUT: &str = "os_shutdown_timeout";
 const OS: &str = "os_type";
 const HIDDEN: &str = "img_hide_hypervisor_id";
 const CONFIG_DRIVE: &str = "img_config_drive";
@@ -359,7 +361,7 @@ impl Hardware {
                     found.limits.set(name, value).map_err(|why| format!("{key} cannot be '{value}': {why}"))?
                 }
                 name if CpuRequest::has_property(name) => found.cpu.set(name, value)?,
-                LIBVIRT_NIC_SLOTS => {}
+                LIBVIRT_NIC_SLOTS | SHUTDOWN_TIMEOUT => {}
                 _ if crate::numa::is_image_property(key) => {}
                 _ => return Err(format!("{key} is not supported")),
             }

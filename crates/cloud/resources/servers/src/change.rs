@@ -140,7 +140,7 @@ impl Step<ServerOperationState> for Change {
         let retain_as = encode_guest(ReplacedDisks::of_operation(cx, &server)?.map(|disks| disks.id.guest()));
         let (next, restart) = (
             kind.next(&server, &input),
-            Reconfigure { starts: true, grace_ms: step::grace_ms(), retain_as, ..Reconfigure::default() },
+            Reconfigure { starts: true, grace_ms: step::grace_ms(&server), retain_as, ..Reconfigure::default() },
         );
         let send = async |action| step::send_unless_fenced(&self.0, cx, &node, action).await;
         let reconfigure =

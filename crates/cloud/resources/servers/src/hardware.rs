@@ -12,7 +12,7 @@ pub mod table;
 use std::collections::BTreeMap;
 
 use node_spec::Hardware;
-use node_spec::hardware::{Bus, Firmware, NicModel, Properties, Screen};
+use node_spec::hardware::{Bus, Firmware, NicModel, Properties, SHUTDOWN_TIMEOUT, Screen};
 
 pub(crate) use resolve::check_extra_spec;
 pub use resolve::rename_legacy;
@@ -20,6 +20,9 @@ pub use resolve::rename_legacy;
 /// The extra specs that a resize replaces. The others, such as a disk bus, may be needed to boot the server's disk.
 const RESIZABLE: &[&str] =
     &["hide_hypervisor_id", "hw:hide_hypervisor_id", "hw:input_bus", "hw:pointer_model", "hw:vif_multiqueue_enabled"];
+
+/// A drain of the host waits for the shutdown.
+const SHUTDOWN_SECONDS_MAX: u32 = 900;
 
 /// The hardware of a server with these image properties and extra specs.
 ///
@@ -38,8 +41,16 @@ pub fn of(properties: &BTreeMap<String, String>, extra_specs: &BTreeMap<String, 
         hardware = parsed.map_err(|why| format!("The image cannot be started: {why}."))?.properties();
     }
     hardware.extend(crate::numa::retained(properties));
+    hardware
+        .extend(find_shutdown_seconds(properties).map(|seconds| (SHUTDOWN_TIMEOUT.to_owned(), seconds.to_string())));
     devices::add(properties, extra_specs, &mut hardware)?;
     Ok(hardware)
+}
+
+/// The time that these properties give a guest to shut down.
+pub(crate) fn find_shutdown_seconds(properties: &Properties) -> Option<u32> {
+    let seconds: u32 = properties.get(SHUTDOWN_TIMEOUT)?.trim().parse().ok()?;
+    Some(seconds.min(SHUTDOWN_SECONDS_MAX))
 }
 
 /// Like [`of`], for a server's record: without the extra specs that a resize replaces, which [`effective`] adds.
@@ -128,6 +139,15 @@ mod tests {
         ];
         assert_eq!(words, texts(&wanted));
         assert_eq!(traits(&words), ["COMPUTE_FIRMWARE_UEFI", "COMPUTE_STORAGE_BUS_SCSI"]);
+    }
+
+    #[test]
+    fn shutdown_timeout_survives_a_resize() {
+        let none = Properties::new();
+        for (value, seconds) in [("300", Some(300)), (" 0 ", Some(0)), ("86400", Some(900)), ("-1", None), ("", None)] {
+            let record = stored(&texts(&[(SHUTDOWN_TIMEOUT, value)]), &none).unwrap();
+            assert_eq!(find_shutdown_seconds(&stored(&record, &none).unwrap()), seconds, "{value}");
+        }
     }
 
     #[test]

@@ -61,14 +61,14 @@ impl PowerAction {
 }
 
 /// The command for a power action; `None` if the node needs the server's current specification.
-fn command(action: PowerAction, has_new_epochs: bool) -> Option<Action> {
+fn command(server: &Server, action: PowerAction, has_new_epochs: bool) -> Option<Action> {
     Some(match action {
         PowerAction::Prepare => return None,
         PowerAction::Start if has_new_epochs => return None,
         PowerAction::Start => Action::Start(Start {}),
-        PowerAction::Stop => Action::Stop(Stop { grace_ms: step::grace_ms() }),
+        PowerAction::Stop => Action::Stop(Stop { grace_ms: step::grace_ms(server) }),
         PowerAction::Reboot { hard } => {
-            Action::Reboot(Reboot { hard, grace_ms: if hard { 0 } else { step::grace_ms() } })
+            Action::Reboot(Reboot { hard, grace_ms: if hard { 0 } else { step::grace_ms(server) } })
         }
         PowerAction::Pause => Action::Pause(Pause {}),
         PowerAction::Unpause => Action::Unpause(Unpause {}),
@@ -98,7 +98,7 @@ impl Step<ServerOperationState> for OnNode {
             let reason = "a volume without hot-plug is being attached or detached".into();
             return Err(StepError::Retry { reason, unknown: cx.maybe_sent });
         }
-        let outcome = match command(action, has_new_epochs) {
+        let outcome = match command(&server, action, has_new_epochs) {
             Some(command) => step::send_command(&self.0, cx, &node, command).await?,
             None => {
                 let options = Reconfigure { starts: action == PowerAction::Start, ..Reconfigure::default() };

@@ -7,7 +7,6 @@ pub mod scheduling;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coordinator::{Outcome, StepCx, StepError, StepTime};
 use dispatch::{Command, CommandOutcome};
@@ -34,8 +33,8 @@ use crate::lookup::ServerRecords;
 use crate::server::{GuestPower, Server, ServerId};
 use store::fields::bytes;
 
-/// How long a graceful guest shutdown may take.
-const SHUTDOWN_GRACE: Duration = Duration::from_secs(60);
+/// How long a graceful guest shutdown may take, unless its image says otherwise.
+const SHUTDOWN_SECONDS: u32 = 60;
 
 /// The steps' dependencies besides the store and the peers.
 #[derive(Clone)]
@@ -100,7 +99,7 @@ pub async fn server(cx: &StepCx) -> Result<Option<(Server, Revision)>, StepError
 }
 
 /// The same, but a missing record fails the step, which has had no effect.
-pub(crate) async fn required_server(cx: &StepCx) -> Result<(Server, Revision), StepError> {
+pub async fn required_server(cx: &StepCx) -> Result<(Server, Revision), StepError> {
     server(cx).await?.ok_or_else(|| StepError::refused(failure!(ServerNotFound, "the server no longer exists")))
 }
 
@@ -204,8 +203,8 @@ pub(crate) async fn release_grace_ms(cx: &StepCx) -> Result<u32, StepError> {
 }
 
 /// The graceful shutdown timeout for a command.
-pub fn grace_ms() -> u32 {
-    u32::try_from(SHUTDOWN_GRACE.as_millis()).unwrap_or(u32::MAX)
+pub fn grace_ms(server: &Server) -> u32 {
+    crate::hardware::find_shutdown_seconds(&server.content.hardware).unwrap_or(SHUTDOWN_SECONDS) * 1000
 }
 
 /// The keys of a server's encrypted volumes.

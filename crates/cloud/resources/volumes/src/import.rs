@@ -15,7 +15,7 @@
 mod transition;
 
 use config::pools;
-use node_spec::adoption::{AdoptionId, ForeignImage};
+use node_spec::adoption::{AdoptionId, EPHEMERAL_SUFFIX, ForeignImage};
 use node_spec::pool::{display_name, openstack_id};
 use node_spec::{GuestId, VolumeId};
 use store::{Reader, Record, Revision, Txn};
@@ -51,6 +51,13 @@ pub struct RbdSource {
 /// The id of the volume with the adopted root disk of `server`. Operations and nodes need the two ids to differ.
 pub fn server_disk_id(server: GuestId) -> VolumeId {
     VolumeId::from_uuid(Uuid::from_u128(server.as_uuid().as_u128() ^ (u128::from(u32::MAX) << 96)))
+}
+
+/// The id of the volume with the adopted ephemeral or swap disk of `server` that has this position among them.
+pub fn local_disk_id(server: GuestId, position: u8) -> VolumeId {
+    VolumeId::from_uuid(Uuid::from_u128(
+        server_disk_id(server).as_uuid().as_u128() ^ ((u128::from(position) + 1) << 80),
+    ))
 }
 
 impl ImportedVolume {
@@ -100,6 +107,11 @@ pub async fn stage(volumes: &Volumes, cx: &Cx, new: &ImportedVolume) -> Result<(
         let mut record = VolumeRecord { import: Some(Box::new(import.clone())), ..new.record.clone() };
         if !(1..=GIB_MAX).contains(&record.gib) {
             return Err(VolumeError::Invalid(format!("Its size must be between 1 and {GIB_MAX} GiB.")));
+        }
+        // Earlier nodes do not check that it is the only one.
+        let is_ephemeral = new.source.as_ref().is_some_and(|source| source.image.name.ends_with(EPHEMERAL_SUFFIX));
+        if is_ephemeral && !store_format::mark::has_format(reader, proto::release::Format::V5) {
+            return Err(VolumeError::Invalid("An ephemeral disk needs `mainstay upgrade finish` first.".to_owned()));
         }
         check_metadata(&record.metadata)?;
         match record.snapshot_of() {

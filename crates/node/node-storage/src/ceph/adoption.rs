@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use driver::adoption::{Adoption, AdoptionStep, is_plain_name};
+use driver::adoption::{Adoption, AdoptionStep, EPHEMERAL_SUFFIX, is_plain_name};
 use driver::pool::{display_name, is_shared_with_openstack};
 use driver::{DriverError, VolumeId};
 use futures_util::future::try_join;
@@ -110,6 +110,11 @@ impl<'a> Adopter<'a> {
             "is a read-only mirror. Connect the nodes to the primary cluster".to_owned()
         } else if info.bytes > bytes_of(gib)? {
             format!("has {} bytes, and the source shows {gib} GiB. Correct its size there", info.bytes)
+        } else if info.bytes < bytes_of(gib)? && self.adoption.source.name.ends_with(EPHEMERAL_SUFFIX) {
+            // No API shows further ephemeral disks, and the commit would delete them.
+            "has less than the flavor's ephemeral space, so its server may have further such disks. Save their data on a volume, \
+             and use --discard-ephemeral"
+                .to_owned()
         } else {
             return Ok(());
         };

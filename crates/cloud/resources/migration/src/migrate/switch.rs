@@ -169,8 +169,13 @@ async fn call(
     step::send_unless_fenced(context, cx, node, action).await?.answered()
 }
 
+async fn build_stop(cx: &StepCx) -> Result<Action, StepError> {
+    let grace_ms = step::grace_ms(&step::required_server(cx).await?.0);
+    Ok(Action::Stop(wire::Stop { grace_ms }))
+}
+
 async fn stop(context: &Context, cx: &StepCx, state: &mut MigrateOperationState) -> Result<(), StepError> {
-    match call(context, cx, &state.from, Action::Stop(wire::Stop { grace_ms: step::grace_ms() })).await? {
+    match call(context, cx, &state.from, build_stop(cx).await?).await? {
         Ok(response) => record_response(state, &response),
         Err(reason) => state.set_outcome(MigrationOutcome::Aborted(reason)),
     }
@@ -365,8 +370,8 @@ async fn restore_stopped(
     } else {
         (records.server.clone(), records.server.id.consumer())
     };
-    let (disk, grace_ms) = (DiskChange::Revert.into(), step::grace_ms());
-    let options = wire::Reconfigure { disk, grace_ms, ..wire::Reconfigure::default() };
+    let grace_ms = step::grace_ms(&server);
+    let options = wire::Reconfigure { disk: DiskChange::Revert.into(), grace_ms, ..wire::Reconfigure::default() };
     let outcome = step::reconfigure_on(context, cx, (&state.from, consumer), (&server, ""), options).await?;
     match step::unless_fenced(cx, &state.from, outcome).await?.answered()? {
         Ok(response) => record_response(state, &response),
@@ -378,7 +383,7 @@ async fn restore_stopped(
 
 /// A node that has rejected a command may have left the guest running, and the records will show it as stopped.
 async fn halt(context: &Context, cx: &StepCx, state: &mut MigrateOperationState) -> Result<Advance, StepError> {
-    send_until_done(context, cx, Action::Stop(wire::Stop { grace_ms: step::grace_ms() }), state).await
+    send_until_done(context, cx, build_stop(cx).await?, state).await
 }
 
 /// Sends the source a command until it succeeds, or the source is fenced.
@@ -419,7 +424,7 @@ async fn start(
             let options = wire::Reconfigure {
                 disk: disk.into(),
                 starts,
-                grace_ms: step::grace_ms(),
+                grace_ms: step::grace_ms(&next),
                 ..wire::Reconfigure::default()
             };
             step::reconfigure_on(context, cx, (&node, records.migration.consumer()), (&next, ""), options).await?

@@ -1,8 +1,11 @@
 //! Admits a new disk's TPM and Secure Boot, as far as that depends on the cell.
 
+use node_spec::hardware::SHUTDOWN_TIMEOUT;
 use node_spec::security::{SECURE_BOOT_TRAIT, Security, VARIABLES};
 use placement::Node;
+use proto::release::Format;
 use store::Reader;
+use store_format::mark::has_format;
 
 use crate::accept::error::AcceptError;
 use crate::hardware::security::{Sources, with_optional_secure_boot};
@@ -23,6 +26,10 @@ pub(super) fn admit(
         content.hardware = hardware;
     }
     content.hardware.remove(VARIABLES);
+    // Earlier hosts refuse it.
+    if content.hardware.contains_key(SHUTDOWN_TIMEOUT) && !has_format(reader, Format::V5) {
+        content.hardware.remove(SHUTDOWN_TIMEOUT);
+    }
     if !Security::of(&content.hardware).has_state() {
         // Only stored variables can be backed up.
         let is_uefi = content.hardware.get("hw_firmware_type").is_some_and(|firmware| firmware == "uefi");

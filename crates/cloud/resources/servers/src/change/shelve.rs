@@ -56,10 +56,11 @@ impl UndoableStep<ServerOperationState> for Stop {
     const EFFECT: Effect = Effect::Call;
 
     async fn run(&self, cx: &StepCx, state: &mut ServerOperationState) -> Result<Advance, StepError> {
-        if step::required_server(cx).await?.0.is_lost() {
+        let server = step::required_server(cx).await?.0;
+        if server.is_lost() {
             return Ok(Advance::nothing());
         }
-        let grace_ms = if step::input(cx)?.hard { 0 } else { step::grace_ms() };
+        let grace_ms = if step::input(cx)?.hard { 0 } else { step::grace_ms(&server) };
         let stop = Action::Stop(wire::Stop { grace_ms });
         step::record_response(state, &send_command(&self.0, cx, stop).await?.done_or_fail(cx)?);
         Ok(Advance::nothing())

@@ -90,6 +90,8 @@ pub struct ImportedServer {
     pub password: String,
     /// The location of its root disk.
     pub root_disk: RootDisk,
+    /// Whether its ephemeral and swap disks are among its volumes, so that it gets no empty ones.
+    pub has_local_disks_as_volumes: bool,
     /// Its NICs, in the guest's order.
     pub nics: Vec<ImportedNic>,
     /// Its volumes, in the API's order.

@@ -103,8 +103,12 @@ fn add_server(cx: &Cx, reader: &Reader<'_>, imported: &ImportedServer, txn: &mut
 fn describe(cx: &Cx, reader: &Reader<'_>, imported: &ImportedServer) -> Result<Server, AcceptError> {
     let new = &imported.new;
     let content = describe_content(reader, imported)?;
-    let local_disks =
-        local_disks::plan(&imported.flavor, &content.hardware, &new.disk.blank).map_err(AcceptError::Invalid)?;
+    let local_disks = match imported.has_local_disks_as_volumes {
+        true => Vec::new(),
+        false => {
+            local_disks::plan(&imported.flavor, &content.hardware, &new.disk.blank).map_err(AcceptError::Invalid)?
+        }
+    };
     crate::pci::check_classes(&imported.flavor).map_err(AcceptError::Invalid)?;
     let parts = ServerParts {
         flavor: Flavor { local_disks, ..imported.flavor.clone() },

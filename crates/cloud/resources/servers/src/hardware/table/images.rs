@@ -23,6 +23,10 @@ pub(super) const GUEST: &[Property] = &[
     Property::for_node("hw_qemu_guest_agent", "hw:qemu_guest_agent", &[apply(Any, "a channel for the guest agent")]),
     Property::for_node("os_require_quiesce", "", &[apply(Any, "snapshots need frozen file systems")]),
     Property::for_node("img_config_drive", "", &[apply(OneOf("optional mandatory"), "a config drive")]),
+    Property::of_image(
+        "os_shutdown_timeout",
+        &[apply(Any, "the seconds that a shutdown may take: 60 by default, at most 900")],
+    ),
     Property::of_image("os_admin_user", &[apply(Any, "the user whose password the guest agent sets")]),
     Property::of_image("os_distro vmware_ostype", &[ignore(Any, "devices are virtio by default for every system")]),
     Property::of_image("os_command_line", &[ignore(Any, "only for a separate kernel image")]),
