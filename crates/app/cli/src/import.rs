@@ -31,6 +31,11 @@ pub fn run(args: ImportArgs) -> anyhow::Result<()> {
             let input = read_input(flags)?;
             invocation.run_phase(false, |context| phases::prepare(context, &input, &addresses))
         }
+        PhaseCommand::Rehearse { flags } => {
+            let input = read_input(flags)?;
+            // Its questions concern only its own project.
+            invocation.run_phase(true, |context| phases::rehearse(context, &input))
+        }
         PhaseCommand::Cutover { projects, yes, flags } => {
             let input = read_input(flags)?;
             invocation.run_phase(yes, |context| phases::cut_over(context, &input, &projects))
@@ -47,6 +52,7 @@ fn read_input(flags: ImportFlags) -> anyhow::Result<Input> {
     let options = Options {
         nova_pool: flags.nova_pool,
         nova_domain: flags.nova_domain,
+        nova_machine_type: flags.nova_machine_type,
         cinder_pools: flags.cinder_pool.into_iter().collect(),
         physnets: flags.physnet.into_iter().collect(),
         copy_disks: flags.copy_disks,
@@ -105,6 +111,9 @@ impl Invocation {
         let mut failures = Vec::new();
         for journal in takeover_cell::connect(&self.ask)?.list_journals()? {
             let parameters = Parameters::decode(&journal)?;
+            if parameters.is_rehearsal() && journal.is_rolled_back() {
+                continue;
+            }
             let subject = if journal.projects.is_empty() { "(shared)".to_owned() } else { parameters.format_names() };
             let step = match journal.progress.step.as_str() {
                 _ if journal.progress.is_finished => "done",

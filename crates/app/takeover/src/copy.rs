@@ -62,26 +62,46 @@ impl Copier<'_> {
         Ok(failures.into_iter().flatten().collect())
     }
 
-    /// Fails if the cell would refuse a copy, or the source a temporary volume. It only reads.
-    pub fn check(&self, disks: &[Disk]) -> Result<(), CopyError> {
+    /// Fails if the cell would refuse a copy, or the source a temporary volume. It only reads. Returns a warning if the copies
+    /// may not fit: no API shows how much of a disk is in use.
+    pub fn check(&self, disks: &[Disk]) -> Result<Option<String>, CopyError> {
         let sizes = parallel_map(disks, |disk| disk.read_gib(self.source))?;
+        let total_gib: i64 = sizes.iter().sum();
         let mut planned = Inventory::default();
         let mut clone_sizes = Vec::new();
         for (disk, gib) in disks.iter().zip(sizes) {
             let mut copy = describe_copy(disk, "", "");
             copy.body["name"] = disk.to_string().into();
             copy.body["planned_gib"] = gib.into();
+            copy.body["total_gib"] = total_gib.into();
             planned.insert(copy);
             clone_sizes.extend((!disk.is_root()).then_some(gib));
         }
         let options = Options::default();
         let manifest = Manifest::new(&planned, &options);
+        let mut may_overflow = false;
         for (entry, presence) in manifest.check(self.cell)? {
+            may_overflow |= matches!(presence, Presence::Changed(_));
             if let Presence::Conflict(cause) = presence {
                 return Err(CopyError::failed(entry.document.name(), cause));
             }
         }
-        self.check_quota(clone_sizes)
+        self.check_quota(clone_sizes)?;
+        Ok(may_overflow
+            .then(|| format!("the copies need up to {total_gib} GiB, and the cell's image storage has less")))
+    }
+
+    /// Exports an empty volume of each type among `disks`, so that a source that cannot do so fails before the downtime.
+    pub fn rehearse(&self, disks: &[Disk]) -> Result<(), CopyError> {
+        let mut types = BTreeSet::new();
+        for disk in disks.iter().filter(|disk| matches!(disk, Disk::Volume { .. })) {
+            let volume_type = disk.read(self.source)?.unwrap_or_default()["volume_type"].take();
+            if types.insert(volume_type.to_string()) {
+                (self.report)(&format!("{disk}: exporting an empty volume of its type"));
+                export::rehearse(self.source, disk, &volume_type)?;
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the quota of the administrator's project is too small for clones of these sizes.

@@ -3,6 +3,7 @@
 //! Each action takes the journaled document of one resource, can be repeated, and returns when the source confirms it.
 //! [`crate::phases`] decides their order.
 
+pub mod balancer;
 pub mod compute;
 pub mod identity;
 pub mod network;

@@ -58,7 +58,7 @@ pub enum RowError {
 }
 
 /// Hashes by the lower-case id of their user or application credential.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Hashes(BTreeMap<String, String>);
 
 impl Hashes {

@@ -17,6 +17,7 @@ pub mod hashes;
 mod heartbeat;
 mod json;
 mod listing;
+mod logins;
 pub mod manifest;
 pub mod members;
 #[cfg(test)]

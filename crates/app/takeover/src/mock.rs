@@ -82,6 +82,8 @@ pub(crate) enum Fault {
     Hang,
     /// It is executed, and the end of the response is lost.
     Cut,
+    /// It is executed, and the response is an error.
+    FailAfterwards,
     /// It is executed after this change.
     Change(fn(&mut State)),
 }
@@ -154,6 +156,10 @@ fn serve(mut stream: TcpStream, state: &Mutex<State>) -> io::Result<()> {
         Some(Fault::Cut) => {
             let bytes = execute();
             stream.write_all(&bytes[..bytes.len() - 3])
+        }
+        Some(Fault::FailAfterwards) => {
+            execute();
+            stream.write_all(&Response::new(500, "").encode())
         }
         Some(Fault::Change(change)) => {
             change(&mut state.lock());

@@ -27,6 +27,12 @@ pub(crate) const IS_NEEDED: &str = "mainstay:is_needed";
 pub(crate) const IS_ON_OVERLAY: &str = "mainstay:is_on_overlay";
 /// The addresses of a physical subnet whose ports stay in the source.
 pub(crate) const OCCUPIED: &str = "mainstay:occupied";
+/// Whether the fence also takes a port's MAC and IP addresses.
+pub(crate) const IS_VACATED: &str = "mainstay:is_vacated";
+/// Whether a port has the VIP of an imported load balancer.
+pub(crate) const IS_VIP: &str = "mainstay:is_vip";
+/// Whether a port connects the amphora of an imported load balancer. It is fenced and deleted, but not imported.
+pub(crate) const IS_OF_AMPHORA: &str = "mainstay:is_of_amphora";
 
 /// The names of a type of resource in Neutron's API.
 pub(crate) struct Collection {
@@ -85,7 +91,7 @@ pub(crate) enum PortRole {
     Interface,
     /// It has the address of a gateway or a floating IP.
     External,
-    /// It implements DHCP, metadata, DVR or VRRP. Nodes need no ports for those.
+    /// It implements DHCP, metadata, DVR, VRRP or health checks. Nodes need no ports for those.
     Agent,
     /// It belongs to a service that is not imported.
     OtherService,
@@ -95,6 +101,7 @@ impl PortRole {
     pub(crate) fn of(port: &Value) -> PortRole {
         const SERVICES: [&str; 6] = ["network:", "neutron:", "Octavia", "ovn-lb-hm:", "manila:", "baremetal:"];
         match get_text(port, "device_owner") {
+            _ if port[IS_VIP] == true => PortRole::Tenant,
             "trunk:subport" => PortRole::Subport,
             // A user may prepare a port for a router.
             "network:router_interface" if get_text(port, "device_id").is_empty() => PortRole::Tenant,
@@ -104,6 +111,7 @@ impl PortRole {
             "network:router_gateway" | "network:floatingip" => PortRole::External,
             "network:dhcp"
             | "network:distributed"
+            | "ovn-lb-hm:distributed"
             | "network:router_ha_interface"
             | "network:router_centralized_snat"
             | "network:floatingip_agent_gateway" => PortRole::Agent,

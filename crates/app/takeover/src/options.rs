@@ -16,6 +16,9 @@ pub struct Options {
     pub copy_disks: bool,
     /// Nova's `dhcp_domain`, which its API does not show either. `None`: its default.
     pub nova_domain: Option<String>,
+    /// Nova's `hw_machine_type`, for servers whose image names none. Earlier releases cannot decode it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nova_machine_type: Option<String>,
     /// Whether servers get empty ephemeral disks, and are not refused for them.
     pub discards_ephemeral: bool,
     /// The cell's name for each physical network that has another one in the source.

@@ -3,6 +3,7 @@
 //! The plan translates the documents and imports them into a scratch cell, so its refusals are the real ones. A cutover
 //! runs the same analysis before its first change.
 
+mod announcements;
 mod estimate;
 mod leave;
 mod omissions;
@@ -16,6 +17,7 @@ mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use self::announcements::{BGP, DNS_RECORDS};
 pub use self::estimate::{Demand, Downtime};
 pub use self::leave::AmbiguousLeave;
 pub(crate) use self::leave::check_leave;
@@ -24,6 +26,7 @@ pub use self::report::{Counts, Group, Note, Plan, ProjectName, Section};
 use crate::cell::{Cell, CellError, Journal, Phase};
 use crate::document::{Document, Inventory, ItemKind, Key, Projects};
 use crate::findings::{Findings, Verdict};
+use crate::logins;
 use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::read;
@@ -98,8 +101,10 @@ impl Planner<'_> {
 
         let owners: BTreeSet<&str> = wanted.iter().filter_map(|document| document.project.as_deref()).collect();
         let mut survey = other_services::survey(self.source, &owners, &self.options.leave)?;
+        survey.notes.retain(|note| inventory.get(ItemKind::LoadBalancer, &note.id).is_none());
         check_leave(&self.options.leave, inventory, &survey.notes)?;
         omissions::add_omissions(self.source, &owners, &mut survey)?;
+        survey.notes.extend(announcements::list(self.source, &wanted, &self.options.leave)?);
         let mut warnings = [self.source.warnings(), &survey.warnings].concat();
         warnings.extend(self.warn_of_unknown_ids(inventory, &survey));
         let moved = moved.iter().filter(|id| projects.contains(id));
@@ -121,6 +126,31 @@ impl Planner<'_> {
         Ok(plan)
     }
 
+    /// Adds the users whose access to a project of `plan` differs in the cell. A cutover first imports later changes, and
+    /// compares then.
+    pub(crate) fn add_login_differences(&self, inventory: &Inventory, plan: &mut Plan) -> Result<(), PlanError> {
+        let Some(cell) = self.cell else { return Ok(()) };
+        let ids: Vec<String> = plan.groups.iter().flat_map(|group| &group.projects).map(|it| it.id.clone()).collect();
+        let is_accepted = self.options.leave.contains(logins::CONSENT);
+        let advice = if is_accepted { "" } else { ". Fix that and repeat `prepare`, or pass --leave logins" };
+        for logins::Difference { project, text } in logins::compare(self.source, cell, inventory, &ids)? {
+            let Some(group) = plan.groups.iter_mut().find(|it| it.projects.iter().any(|own| own.id == project)) else {
+                continue;
+            };
+            group.is_ready &= is_accepted;
+            group.section.findings.push(Note {
+                verdict: if is_accepted { Verdict::Left } else { Verdict::Refused },
+                is_imported: false,
+                kind: "access to project",
+                id: project.clone(),
+                name: name_project(inventory, &project),
+                project: Some(project),
+                text: text + advice,
+            });
+        }
+        Ok(())
+    }
+
     fn list_moved_projects(&self) -> Result<BTreeSet<String>, CellError> {
         let journals = self.cell.map(|cell| cell.list_journals()).transpose()?.unwrap_or_default();
         let has_moved = |journal: &Journal| match journal.phase {
@@ -137,7 +167,8 @@ impl Planner<'_> {
             .iter()
             .map(|document| document.id.as_str())
             .chain(survey.notes.iter().map(|note| note.id.as_str()));
-        let known: BTreeSet<&str> = ids.chain(survey.services.iter().map(String::as_str)).collect();
+        let consents = [DNS_RECORDS, BGP, logins::CONSENT];
+        let known: BTreeSet<&str> = ids.chain(survey.services.iter().map(String::as_str)).chain(consents).collect();
         let unknown = self.options.leave.iter().filter(|id| !known.contains(id.as_str()));
         unknown
             .map(|id| format!("--leave {id} matches no resource of this plan. It takes an id, not a name."))

@@ -23,7 +23,7 @@ use api_client::https::{ApiResponse, is_confidential};
 use http::Method;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use self::call::Target;
 pub use self::call::{Call, Microversion, Service};
@@ -130,6 +130,14 @@ impl Source {
     /// in which another run may have replaced this one.
     pub fn with_guard(&self, guard: Guard) -> Source {
         Source { guard: Some(guard), ..self.clone() }
+    }
+
+    /// A client that acts as another user, in the project with this id.
+    pub fn log_in_as(&self, user: &str, password: &str, project: &str) -> Result<Source, SourceError> {
+        let proof = json!({ "methods": ["password"], "password": { "user": { "id": user, "password": password } } });
+        let credentials = json!({ "auth": { "identity": proof, "scope": { "project": { "id": project } } } });
+        let session = Arc::new(self.session.reopen(&self.transport, &credentials, format!("the user {user}"))?);
+        Ok(Source { session, login: Login { project_id: project.to_owned(), ..self.login.clone() }, ..self.clone() })
     }
 
     /// Identifies the cloud and the region, under whichever address they are reached.
@@ -308,7 +316,7 @@ impl Source {
         if !call.query.is_empty() {
             request.url.query_pairs_mut().extend_pairs(&call.query);
         }
-        request.is_repeatable = call.is_repeatable || method.is_idempotent();
+        request.is_repeatable = call.is_repeatable.unwrap_or(method.is_idempotent());
         request.guard = self.guard.clone().filter(|_| method != Method::GET);
         request.method = method;
         if self.access == Access::ReadOnly && request.method != Method::GET {

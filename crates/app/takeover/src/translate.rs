@@ -1,14 +1,16 @@
 //! Translates documents into the importer's items. Pure, so that the command and the cell get the same items.
 
+mod balancer;
 pub mod compute;
 pub mod identity;
 pub mod image;
 pub mod network;
+mod quota;
 pub mod volume;
 
 use importer::{Area, Item};
 
-use crate::document::{Document, Inventory};
+use crate::document::{Document, Inventory, ItemKind};
 use crate::findings::{Findings, Verdict};
 use crate::options::Options;
 
@@ -16,6 +18,8 @@ use crate::options::Options;
 pub fn translate(document: &Document, options: &Options, findings: &mut Findings) -> Vec<Item> {
     let earlier = findings.entries.len();
     let translated = match document.kind.area() {
+        Area::Network if document.kind == ItemKind::LoadBalancer => balancer::translate(document, findings),
+        Area::Compute if document.kind == ItemKind::DefaultQuota => quota::translate_defaults(document),
         Area::Identity => identity::translate(document, options, findings),
         Area::Image => image::translate(document, options, findings),
         Area::Network => network::translate(document, options, findings),

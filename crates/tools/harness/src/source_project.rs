@@ -26,6 +26,8 @@ pub struct SourceProject {
     pub has_gateway: bool,
     /// Whether its servers are shut off.
     pub is_stopped: bool,
+    /// Whether a load balancer has the first server as its member.
+    pub has_balancer: bool,
 }
 
 /// The part of an id that distinguishes the resources of a project.
@@ -42,6 +44,7 @@ enum IdSpace {
     Volume,
     Snapshot,
     Image,
+    Balancer,
 }
 
 impl SourceProject {
@@ -79,6 +82,9 @@ impl SourceProject {
         documents.push(self.own("snapshot", snapshot));
         if self.has_gateway {
             documents.extend(self.list_routing());
+        }
+        if self.has_balancer {
+            documents.extend(self.list_balancing());
         }
         documents
     }
@@ -141,6 +147,25 @@ impl SourceProject {
             self.own("port", interface),
             self.own("floating_ip", floating_ip),
         ]
+    }
+
+    fn list_balancing(self) -> [Value; 2] {
+        let id = |number| self.uuid(IdSpace::Balancer, number);
+        let vip = Ipv4Addr::new(10, 0, 0, 5);
+        let mut port = self.describe_port(IdSpace::Balancer, 1, 0, vip);
+        port["device_id"] = format!("lb-{}", id(0)).into();
+        port["device_owner"] = "Octavia".into();
+        port["mainstay:is_vip"] = true.into();
+        let member = json!({ "id": id(2), "address": server_address(0), "protocol_port": 80, "weight": 3 });
+        let pool =
+            json!({ "id": id(3), "protocol": "TCP", "lb_algorithm": "ROUND_ROBIN", "mainstay:children": [member] });
+        let listener = json!({ "id": id(4), "protocol": "TCP", "protocol_port": 80, "default_pool_id": pool["id"] });
+        let balancer = json!({
+            "id": id(0), "project_id": self.id(), "provider": "amphora", "provisioning_status": "ACTIVE",
+            "vip_port_id": port["id"], "vip_address": vip, "created_at": CREATED,
+            "mainstay:owns_port": true, "mainstay:listeners": [listener], "mainstay:pools": [pool],
+        });
+        [self.own("port", port), self.own("load_balancer", balancer)]
     }
 
     fn describe_subnet(self, network: u32, cidr: &str, gateway: &str) -> Value {

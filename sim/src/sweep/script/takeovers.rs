@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use balancers::Balancer;
 use config::Scope;
 use driver_fake::{DriverCall, Fault};
 use harness::source_project::SourceProject;
@@ -52,10 +53,12 @@ pub enum TakeoverCase {
     Reversed,
     /// The server's node is dead during a rollback. It is fenced, and returns when the source has the disks.
     Fenced,
+    /// A project with a load balancer is cut over and rolled back.
+    Balancer,
 }
 
 impl TakeoverCase {
-    pub(crate) const ALL: [TakeoverCase; 8] = [
+    pub(crate) const ALL: [TakeoverCase; 9] = [
         TakeoverCase::Rollback,
         TakeoverCase::Again,
         TakeoverCase::Copy,
@@ -64,6 +67,7 @@ impl TakeoverCase {
         TakeoverCase::FailedStart,
         TakeoverCase::Reversed,
         TakeoverCase::Fenced,
+        TakeoverCase::Balancer,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -76,6 +80,7 @@ impl TakeoverCase {
             TakeoverCase::FailedStart => "cutover-failed-start",
             TakeoverCase::Reversed => "cutover-reversed",
             TakeoverCase::Fenced => "cutover-fenced",
+            TakeoverCase::Balancer => "cutover-balancer",
         }
     }
 
@@ -110,6 +115,7 @@ impl TakeoverCase {
         operator.finish(Phase::Prepare, &[Action::Create], FaultScope::None).await;
         let actions = match self {
             TakeoverCase::Rollback => return,
+            TakeoverCase::Balancer => &CUTOVER[..CUTOVER.len() - 1],
             TakeoverCase::Copy | TakeoverCase::Stopped | TakeoverCase::FailedStart => STAGING,
             TakeoverCase::Again | TakeoverCase::CopyRollback | TakeoverCase::Reversed | TakeoverCase::Fenced => CUTOVER,
         };
@@ -141,6 +147,13 @@ impl TakeoverCase {
                 operator.finish(Phase::Cutover, &CUTOVER[STAGING.len()..], FaultScope::All).await;
                 operator.finish(Phase::Commit, &[Action::Commit], FaultScope::None).await;
             }
+            TakeoverCase::Balancer => {
+                operator.finish(Phase::Cutover, &[Action::Activate], FaultScope::All).await;
+                if !records::<Balancer>(cell).iter().any(|balancer| balancer.applied_generation > 0) {
+                    oracle.lock().complaints.push("no node runs the imported load balancer".to_owned());
+                }
+                operator.finish(Phase::Rollback, ROLLBACK, FaultScope::All).await;
+            }
             TakeoverCase::CopyRollback => operator.finish(Phase::Rollback, ROLLBACK, FaultScope::All).await,
             TakeoverCase::Fenced => roll_back_without_node(cell, &operator).await,
         }
@@ -149,7 +162,11 @@ impl TakeoverCase {
     fn describe_project(self) -> SourceProject {
         let is_adopted = matches!(
             self,
-            TakeoverCase::Rollback | TakeoverCase::Again | TakeoverCase::Reversed | TakeoverCase::Fenced
+            TakeoverCase::Rollback
+                | TakeoverCase::Again
+                | TakeoverCase::Reversed
+                | TakeoverCase::Fenced
+                | TakeoverCase::Balancer
         );
         SourceProject {
             number: 0,
@@ -157,15 +174,19 @@ impl TakeoverCase {
             is_copied: !is_adopted,
             has_gateway: self == TakeoverCase::Rollback,
             is_stopped: self == TakeoverCase::Stopped,
+            has_balancer: self == TakeoverCase::Balancer,
         }
     }
 
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
         let servers = records::<Server>(cell);
         let volumes = records::<VolumeRecord>(cell);
-        let counts = [servers.len(), volumes.len(), records::<FloatingIp>(cell).len()];
+        let counts =
+            [servers.len(), volumes.len(), records::<FloatingIp>(cell).len() + records::<Balancer>(cell).len()];
         let expected = match self {
-            TakeoverCase::Rollback | TakeoverCase::CopyRollback | TakeoverCase::Fenced => [0, 0, 0],
+            TakeoverCase::Rollback | TakeoverCase::CopyRollback | TakeoverCase::Fenced | TakeoverCase::Balancer => {
+                [0, 0, 0]
+            }
             TakeoverCase::Again | TakeoverCase::Reversed => [1, 3, 0],
             TakeoverCase::Copy | TakeoverCase::Stopped | TakeoverCase::FailedStart => [1, 2, 0],
         };

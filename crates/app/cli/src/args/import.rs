@@ -65,12 +65,17 @@ pub enum PhaseCommand {
         #[command(flatten)]
         flags: ImportFlags,
     },
+    /// Create a small project in the source, cut it over, roll it back, and remove it.
+    Rehearse {
+        #[command(flatten)]
+        flags: ImportFlags,
+    },
     /// Stop the servers of projects in the source, and start them here.
     Cutover {
         /// Projects, as NAME, DOMAIN/NAME or id. They are rolled back or committed together.
         #[arg(value_name = "PROJECT", required = true)]
         projects: Vec<String>,
-        /// Do not ask before reversing an unfinished rollback of copied disks.
+        /// Do not ask if copied disks may not fit, or before reversing an unfinished rollback of such disks.
         #[arg(long, short)]
         yes: bool,
         #[command(flatten)]
@@ -110,6 +115,9 @@ pub struct ImportFlags {
     /// Nova's dhcp_domain [default: as in `prepare`, or novalocal].
     #[arg(long, value_name = "NAME")]
     pub nova_domain: Option<String>,
+    /// Nova's hw_machine_type for x86_64, such as q35 [default: as in `prepare`, or pc].
+    #[arg(long, value_name = "TYPE")]
+    pub nova_machine_type: Option<String>,
     /// The Ceph pool of a Cinder backend, or `copy` to copy its volumes. Repeatable [default: as in `prepare`, or detected].
     #[arg(long, value_name = "BACKEND=POOL", value_parser = parse_mapping, value_delimiter = ',')]
     pub cinder_pool: Vec<(String, String)>,
@@ -119,10 +127,10 @@ pub struct ImportFlags {
     /// Copy the disks in Ceph too, instead of adopting them.
     #[arg(long)]
     pub copy_disks: bool,
-    /// Import servers with empty ephemeral disks, instead of refusing them.
+    /// Import servers with empty ephemeral disks, instead of adopting or refusing them.
     #[arg(long)]
     pub discard_ephemeral: bool,
-    /// Leave this resource in the source, or all resources of a service type such as `dns`. Repeatable.
+    /// Leave this resource in the source, or all resources of a service type such as `dns`. `dns-records`, `bgp` and `logins` accept those differences. Repeatable.
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     pub leave: Vec<String>,
 }

@@ -110,6 +110,22 @@ impl Export<'_> {
     }
 }
 
+/// Exports an empty volume under the name of a clone of `disk`, so that [`clean`] also finds that of a killed run.
+pub(super) fn rehearse(source: &Source, disk: &Disk, volume_type: &Value) -> Result<(), CopyError> {
+    let export = Export { source, disk, state: &DiskState { version: "trial".to_owned(), gib: Some(1) } };
+    clean(source, disk, None)?;
+    source.post(
+        Call::volume("volumes"),
+        &json!({"volume": {"name": export.name(), "size": 1, "volume_type": volume_type}}),
+    )?;
+    let exported = export.produce("qcow2").and_then(|image| {
+        source.download(Call::image("images").segment(get_text(&image, "id")).segment("file"))?;
+        Ok(())
+    });
+    let cleaned = clean(source, disk, None);
+    exported.and(cleaned)
+}
+
 /// Deletes the temporary resources of `disk`, except those of the version `retained`.
 pub(super) fn clean(source: &Source, disk: &Disk, retained: Option<&str>) -> Result<(), CopyError> {
     let prefix = format_name(disk, "");

@@ -1,31 +1,33 @@
 //! Fences, restores and deletes a project's resources in Neutron.
 //!
 //! The fence deletes nothing: it disables ports, routers and the project's own physical networks, and disassociates
-//! floating IPs. Each change names the revision that was read, so a request that arrives late has no effect.
+//! floating IPs. With OVN, ports on networks of both clouds also lose their addresses. Each change names the revision that was read, so a request that arrives late has no effect.
 
 mod addresses;
 mod deletion;
 mod resource;
 #[cfg(test)]
 mod tests;
+mod vacancy;
 
-use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::HandoverError;
-use crate::document::{Document, ItemKind};
+use crate::document::{Document, Inventory, ItemKind};
 use crate::json::{get_list, get_text};
-use crate::neutron::{EXTERNAL_PORT, IS_NEEDED, IS_ON_OVERLAY, is_physical};
+use crate::neutron::{EXTERNAL_PORT, IS_NEEDED, IS_OF_AMPHORA, IS_ON_OVERLAY, is_physical};
 use crate::source::Source;
-use resource::{Resource, raise_revision};
+use resource::{Resource, find_difference, raise_revision};
+use vacancy::Vacancy;
 
 pub use addresses::{hand_over_range, reserve_addresses, return_addresses};
 pub use deletion::{DELETE_ORDER, delete};
 
-/// The time in which an agent must remove a disabled router.
-const AGENT_WAIT_MAX: Duration = Duration::from_secs(60);
+/// The time in which an agent must apply a change.
+const AGENT_WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// The attributes by which one resource is fenced.
 struct Fence<'a> {
@@ -58,7 +60,18 @@ fn list_fences(document: &Document) -> Vec<Fence<'_>> {
     }
     // In OVN the switch answers ARP for a gateway. The router comes last, since its agent then unbinds that port.
     let gateway = find_gateway(document).map(|port| disable(port, &body[EXTERNAL_PORT]));
-    gateway.into_iter().chain([disable(resource, body)]).collect()
+    let mut fence = disable(resource, body);
+    if is_filtered_by_flows(body) {
+        fence.remove_port_security(body);
+    }
+    gateway.into_iter().chain([fence]).collect()
+}
+
+/// Whether the firewall of an Open vSwitch agent filters this port of a physical network. Its flows outlast the server, and
+/// divert the frames that other servers of that host send to the port's MAC address.
+fn is_filtered_by_flows(port: &Value) -> bool {
+    let has_flows = port["binding:vif_details"]["ovs_hybrid_plug"] == false && port["port_security_enabled"] == true;
+    has_flows && port[IS_ON_OVERLAY] != true
 }
 
 fn find_gateway(document: &Document) -> Option<Resource<'_>> {
@@ -66,28 +79,69 @@ fn find_gateway(document: &Document) -> Option<Resource<'_>> {
         .filter(|_| document.kind == ItemKind::Router)
 }
 
-/// The first of the `wanted` attributes in which `current` differs.
-fn find_difference<'a>(current: &Value, wanted: &'a Value) -> Option<&'a str> {
-    wanted.as_object()?.iter().find(|(name, value)| current[name.as_str()] != **value).map(|(name, _)| name.as_str())
+impl Fence<'_> {
+    /// Makes the agent delete the flows of `port`. One request changes all attributes, so the port is never enabled without them.
+    fn remove_port_security(&mut self, port: &Value) {
+        self.closed["port_security_enabled"] = false.into();
+        self.original["port_security_enabled"] = true.into();
+        for name in
+            ["security_groups", "allowed_address_pairs"].into_iter().filter(|name| !get_list(port, name).is_empty())
+        {
+            self.closed[name] = json!([]);
+            self.original[name] = port[name].clone();
+        }
+    }
+
+    /// Whether it changes anything: the resource may have been disabled already.
+    fn is_effective(&self) -> bool {
+        find_difference(&self.original, &self.closed).is_some()
+    }
+
+    /// Sets `wanted` unless the resource has it. Returns whether the resource exists.
+    fn ensure(&self, source: &Source, wanted: &Value) -> Result<bool, HandoverError> {
+        self.resource.update(source, |current| {
+            Ok(find_difference(current, wanted).map(|_| raise_revision(current, wanted.clone())))
+        })
+    }
+
+    fn close(&self, source: &Source) -> Result<(), HandoverError> {
+        if !self.is_effective() {
+            return self.ensure(source, &self.closed).map(drop);
+        }
+        // Even a closed fence gets a new revision, which invalidates the pending request of an interrupted rollback.
+        self.resource.write(source, |_| self.closed.clone()).map(drop)
+    }
+
+    /// Returns whether the resource exists.
+    fn open(&self, source: &Source) -> Result<bool, HandoverError> {
+        if !self.is_effective() {
+            return self.ensure(source, &self.original);
+        }
+        // A failed request may have closed it only in the data plane, which nothing but a real change repairs.
+        self.ensure(source, &self.closed)?;
+        self.resource.write(source, |_| self.original.clone())
+    }
+
+    /// Sends its attributes with their present values.
+    fn rehearse(&self, source: &Source) -> Result<(), HandoverError> {
+        let names = || self.original.as_object().into_iter().flat_map(Map::keys);
+        self.resource
+            .write(source, |current| names().map(|name| (name.clone(), current[name].clone())).collect())
+            .map(drop)
+    }
 }
 
-impl Fence<'_> {
-    fn close(&self, source: &Source) -> Result<(), HandoverError> {
-        // Even a closed fence gets a new revision, which invalidates the pending request of an interrupted rollback.
-        let needs_revision = Cell::new(find_difference(&self.original, &self.closed).is_some());
-        let updated = self.resource.update(source, |current| {
-            let is_due = needs_revision.take() || find_difference(current, &self.closed).is_some();
-            Ok(is_due.then(|| raise_revision(current, self.closed.clone())))
-        });
-        updated.map(drop)
+/// Sends one request of each kind that fences `originals`, and changes no value. A source that refuses one then fails before the
+/// downtime.
+pub fn rehearse(source: &Source, originals: &Inventory) -> Result<(), HandoverError> {
+    let mut rehearsed = BTreeSet::new();
+    for original in originals.iter() {
+        let fences: Vec<Fence<'_>> = list_fences(original).into_iter().filter(Fence::is_effective).collect();
+        if rehearsed.insert((original.kind, fences.len())) {
+            fences.iter().try_for_each(|fence| fence.rehearse(source))?;
+        }
     }
-
-    fn open(&self, source: &Source) -> Result<(), HandoverError> {
-        let exists = self
-            .resource
-            .update(source, |current| Ok(find_difference(current, &self.original).map(|_| self.original.clone())))?;
-        if exists { Ok(()) } else { Err(HandoverError::Missing { resource: self.resource.to_string() }) }
-    }
+    originals.iter().find_map(Vacancy::of).map_or(Ok(()), |vacancy| vacancy.rehearse(source))
 }
 
 /// Makes the source stop answering for the addresses of `original`.
@@ -98,6 +152,7 @@ pub fn fence(source: &Source, original: &Document) -> Result<(), HandoverError> 
     for fence in list_fences(original) {
         fence.close(source)?;
     }
+    Vacancy::of(original).map_or(Ok(()), |vacancy| vacancy.vacate(source))?;
     await_agents(source, original)
 }
 
@@ -122,7 +177,9 @@ pub fn verify(source: &Source, original: &Document) -> Result<(), HandoverError>
         return addresses::verify(source, original);
     }
     for Fence { resource, closed, .. } in list_fences(original) {
-        if let Some(name) = resource.read(source)?.and_then(|current| find_difference(&current, &closed)) {
+        let Some(current) = resource.read(source)? else { continue };
+        let has_addresses = Vacancy::of(original).is_some_and(|vacancy| !vacancy.is_vacant(&current));
+        if let Some(name) = find_difference(&current, &closed).or(has_addresses.then_some("address")) {
             return Err(HandoverError::Breached {
                 resource: resource.to_string(),
                 cause: format!("its {name} was set again"),
@@ -134,23 +191,58 @@ pub fn verify(source: &Source, original: &Document) -> Result<(), HandoverError>
 
 /// Checks that a rollback can return to the resource.
 pub fn check(source: &Source, original: &Document) -> Result<(), HandoverError> {
-    let Some(resource) = Resource::of(original) else { return Ok(()) };
+    // Octavia replaces amphorae by itself.
+    let Some(resource) = Resource::of(original).filter(|_| original.body[IS_OF_AMPHORA] != true) else { return Ok(()) };
     for resource in [resource].into_iter().chain(find_gateway(original)) {
         resource.read(source)?.ok_or_else(|| HandoverError::Missing { resource: resource.to_string() })?;
     }
     Ok(())
 }
 
-/// Gives the fenced attributes their original values.
+/// Whether a rollback omits `original` because it, or its port, was deleted with a server or an amphora.
+fn is_obsolete(source: &Source, original: &Document) -> Result<bool, HandoverError> {
+    let port = match original.kind == ItemKind::FloatingIp {
+        true => Resource::new(ItemKind::Port, get_text(&original.body, "port_id")),
+        false => Resource::of(original).filter(|_| original.body[IS_OF_AMPHORA] == true),
+    };
+    Ok(port.map(|port| port.read(source)).transpose()?.is_some_and(|found| found.is_none()))
+}
+
+/// Gives the fenced attributes their original values. It interrupts the traffic of a resource that has them already.
 pub fn restore(source: &Source, original: &Document) -> Result<(), HandoverError> {
-    let target = Resource::new(ItemKind::Port, get_text(&original.body, "port_id"))
-        .filter(|_| original.kind == ItemKind::FloatingIp);
-    // The port of an abandoned server no longer exists, and Neutron would have ended the association too.
-    if let Some(port) = target
-        && port.read(source)?.is_none()
-    {
+    if is_obsolete(source, original)? {
         return Ok(());
     }
+    Vacancy::of(original).map_or(Ok(()), |vacancy| vacancy.restore(source))?;
     // The router comes first, so that it is restored even if its gateway was deleted.
-    list_fences(original).iter().rev().try_for_each(|fence| fence.open(source))
+    for fence in list_fences(original).iter().rev() {
+        if !fence.open(source)? {
+            return Err(HandoverError::Missing { resource: fence.resource.to_string() });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a restored resource has its original attributes, and waits until it is active if it was. Call it when the servers run.
+pub fn confirm(source: &Source, original: &Document) -> Result<(), HandoverError> {
+    if is_obsolete(source, original)? {
+        return Ok(());
+    }
+    for Fence { resource, original: wanted, .. } in list_fences(original) {
+        let before =
+            Some(&original.body[EXTERNAL_PORT]).filter(|port| port["id"] == resource.id()).unwrap_or(&original.body);
+        let subject = format!("{resource} to be active again (--abandon {} ends that wait)", original.id);
+        source.wait_until(&subject, AGENT_WAIT_MAX, || {
+            let Some(current) = resource.read(source)? else { return Ok(Some(())) };
+            let has_addresses = Vacancy::of(original).is_none_or(|vacancy| vacancy.is_restored(&current));
+            if let Some(name) = find_difference(&current, &wanted).or((!has_addresses).then_some("address")) {
+                let cause = format!("its {name} is not the original one. Repeat the rollback");
+                return Err(HandoverError::Breached { resource: resource.to_string(), cause });
+            }
+            // The port of a deleted server stays down.
+            let is_expected = before["status"] == "ACTIVE" && current["device_id"] == before["device_id"];
+            Ok((!is_expected || current["status"] == "ACTIVE").then_some(()))
+        })?;
+    }
+    Ok(())
 }

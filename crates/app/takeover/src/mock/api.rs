@@ -118,6 +118,7 @@ impl State {
         }
         match segments[..] {
             ["compute", "servers", id, "action"] => self.act_on_server(id, &request.body),
+            ["octavia", "lbaas", name, id] => self.access(&format!("octavia/lbaas/{name}"), id, request),
             [service, name, id]
                 if !name.starts_with("OS-") && !matches!(name, "lbaas" | "qos" | "scheduler-stats" | "vpn") =>
             {

@@ -4,7 +4,7 @@ use md5::{Digest, Md5};
 use serde_json::{Value, json};
 
 use super::api::{State, merge};
-use super::sample::ADMIN_PROJECT;
+use super::sample::{ADMIN_PROJECT, VOLUME};
 use super::{Request, Response};
 
 /// The import ignores this prefix in images.
@@ -32,7 +32,8 @@ pub(super) fn execute(state: &mut State, segments: &[&str], request: &Request) -
             Some(Response::new(202, json!({ "image_id": "unread" })))
         }
         ["volume", "volumes"] if request.method == "POST" => {
-            let origin = body["volume"]["source_volid"].as_str()?;
+            // The sample's volume stands in for an empty one.
+            let origin = body["volume"]["source_volid"].as_str().unwrap_or(VOLUME);
             let metadata = state.find("volume/volumes", origin)?["volume_image_metadata"].clone();
             let clone = json!({
                 "id": format!("clone-{}", state.requests.len()), "name": body["volume"]["name"], "status": "available",

@@ -11,13 +11,15 @@ pub(crate) const ADMIN_PROJECT: &str = "a0000000000040008000000000000001";
 pub(crate) const SHOP: &str = "a0000000000040008000000000000002";
 pub(crate) const LAB: &str = "a0000000000040008000000000000003";
 pub(crate) const ADMIN_USER: &str = "b0000000000040008000000000000001";
-const USER: &str = "b0000000000040008000000000000002";
+pub(crate) const USER: &str = "b0000000000040008000000000000002";
 const ROLE: &str = "b0000000000040008000000000000003";
 pub(crate) const SERVER: &str = "c0000000-0000-4000-8000-000000000001";
 pub(crate) const VOLUME: &str = "c0000000-0000-4000-8000-000000000002";
 const VOLUME_TYPE: &str = "c0000000-0000-4000-8000-000000000003";
 const ATTACHMENT: &str = "c0000000-0000-4000-8000-000000000004";
 const FSID: &str = "c0000000-0000-4000-8000-000000000005";
+pub(crate) const ROUTER: &str = "c0000000-0000-4000-8000-000000000006";
+pub(crate) const BALANCER: &str = "c0000000-0000-4000-8000-000000000007";
 const CREATED: &str = "2020-06-01T10:00:00Z";
 const BACKEND: &str = "old-1@ceph#ceph";
 pub(crate) const LAN: Network = Network(1);
@@ -93,6 +95,31 @@ pub(super) fn populate(state: &mut State) {
     OFFICE.add(state, ADMIN_PROJECT, &office);
     add_volume(state);
     add_server(state);
+}
+
+/// Gives `shop` a router whose gateway is in the office.
+pub(crate) fn add_router(state: &mut State) {
+    let mut gateway = OFFICE.build_port("", 2);
+    merge(&mut gateway, &json!({ "device_id": ROUTER, "device_owner": "network:router_gateway" }));
+    let external = json!({ "network_id": OFFICE.id(), "external_fixed_ips": gateway["fixed_ips"] });
+    let router = json!({ "id": ROUTER, "name": "gate", "admin_state_up": true, "external_gateway_info": external });
+    state.insert("network/extensions", json!({ "alias": "router" }));
+    state.insert("network/routers", add_standard_attributes(SHOP, &router));
+    state.insert("network/ports", gateway);
+    state.find("network/networks", &OFFICE.id()).unwrap()["router:external"] = true.into();
+}
+
+/// Gives `shop` a load balancer without objects, whose VIP is in the office.
+pub(crate) fn add_balancer(state: &mut State, provider: &str) {
+    state.add_service("load-balancer", "octavia");
+    let mut port = OFFICE.build_port(SHOP, 5);
+    merge(&mut port, &json!({ "device_id": format!("lb-{BALANCER}"), "device_owner": "Octavia" }));
+    let balancer = json!({
+        "id": BALANCER, "name": "front", "project_id": SHOP, "provider": provider, "provisioning_status": "ACTIVE",
+        "admin_state_up": true, "vip_port_id": port["id"], "vip_address": OFFICE.address(5), "listeners": [], "pools": [],
+    });
+    state.insert("octavia/lbaas/loadbalancers", balancer);
+    state.insert("network/ports", port);
 }
 
 fn add_identity(state: &mut State) {

@@ -47,6 +47,7 @@ fn review(context: Context<'_>, journal: &Journal) -> Result<(), PhaseError> {
         ItemKind::Network,
         ItemKind::Router,
         ItemKind::FloatingIp,
+        ItemKind::LoadBalancer,
     ];
     let counts = kinds.map(|kind| group.format_count(kind)).join(", ");
     consequences.push(format!("the commit deletes in the source: {counts}"));
@@ -94,6 +95,7 @@ fn delete_originals(runner: &mut Runner<'_>) -> Result<(), PhaseError> {
     // The deletions must free no address there, even if the pools were changed since the cutover.
     handover::network::reserve_addresses(&runner.source, &group.documents)?;
     let delete = |kind: ItemKind, action: SourceAction| runner.perform(&group.select(|it| it.kind == kind), action);
+    delete(ItemKind::LoadBalancer, handover::balancer::delete)?;
     delete(ItemKind::Server, handover::compute::delete)?;
     delete(ItemKind::ServerGroup, handover::compute::delete)?;
     // It leaves an empty image under each old name, without which Ussuri cannot delete a snapshot. No server can open it now.

@@ -113,6 +113,11 @@ impl Journals {
         self.0.iter().find(|journal| journal.id == id)
     }
 
+    /// The journals of the groups that a rollback may still return.
+    pub(super) fn list_open(&self) -> impl Iterator<Item = &Journal> {
+        self.0.iter().filter(|journal| matches!(journal.phase, Phase::Cutover | Phase::Rollback) && !journal.is_closed)
+    }
+
     /// The epoch from which the next run of the journal `id` begins.
     pub(super) fn find_epoch(&self, id: &str) -> u64 {
         self.get(id).map_or(0, |journal| journal.epoch)

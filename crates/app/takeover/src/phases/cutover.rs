@@ -17,6 +17,7 @@ use crate::cell::{Begin, CellError, Journal, Phase};
 use crate::copy::Disk;
 use crate::document::{Document, ItemKind, Key};
 use crate::handover::{self, HandoverError};
+use crate::logins;
 use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::plan;
@@ -100,7 +101,7 @@ fn begin(
 fn complete(mut runner: Runner<'_>, mut group: Group, input: &Input) -> Result<Summary, PhaseError> {
     let context = runner.context;
     let is_before_downtime = runner.state.position < Position::Staged;
-    let prepared = runner.execute(|runner| {
+    let transferred = runner.execute(|runner| {
         confirm_reversal(runner, &group)?;
         runner.state.advance(Position::Frozen);
         runner.enter("freeze", "disabling the projects in the source")?;
@@ -108,25 +109,26 @@ fn complete(mut runner: Runner<'_>, mut group: Group, input: &Input) -> Result<S
         if is_before_downtime {
             stage(runner, &mut group, input)?;
         }
-        lock(runner, &group)
+        lock(runner, &group)?;
+        transfer(runner, &group)
     });
-    if let Err(error) = prepared {
-        // The servers still run, so the tenants should not stay locked out while the operator fixes the cause.
-        let can_abort = !matches!(error, PhaseError::Cell(CellError::Fenced | CellError::Unavailable(_)));
-        if is_before_downtime
-            && can_abort
-            && let Err(second) = rollback::abort(&runner)
-        {
-            second.to_string().lines().for_each(|line| context.print_detail(line));
-        }
-        return Err(error);
-    }
-    let downtime = runner.execute(|runner| transfer(runner, &group))?.as_secs_f64();
+    let downtime = transferred.inspect_err(|error| give_up(&runner, error))?.as_secs_f64();
     let scope = if is_before_downtime { "" } else { " in this run" };
     context.terminal.print(&format!(
         "downtime: {downtime:.1} s{scope}, from the first shutdown until the last guest began to boot"
     ));
     Ok(Summary { downtime_seconds: Some(downtime), ..conclude(context, &runner.journal, &group.parameters) })
+}
+
+/// Returns the projects to the source if no guest has run here. Their tenants should not wait while the operator fixes the cause.
+fn give_up(runner: &Runner<'_>, error: &PhaseError) {
+    let has_journal = !matches!(error, PhaseError::Cell(CellError::Fenced | CellError::Unavailable(_)));
+    if has_journal && runner.state.position < Position::Activated {
+        runner.context.print_detail("no guest has run here, so the cutover is rolled back");
+        if let Err(second) = rollback::abort(runner) {
+            second.to_string().lines().for_each(|line| runner.context.print_detail(line));
+        }
+    }
 }
 
 fn conclude(context: Context<'_>, journal: &Journal, parameters: &Parameters) -> Summary {
@@ -165,13 +167,21 @@ fn stage(runner: &mut Runner<'_>, group: &mut Group, input: &Input) -> Result<()
 
     runner.enter("stage", "creating the records, and checking capacity and disks")?;
     let shared = prepare::import_shared(runner, &inventory, options)?;
+    if !options.leave.contains(logins::CONSENT) {
+        let differences = logins::compare(&runner.source, runner.cell(), &inventory, &runner.journal.projects)?;
+        require_none(differences.into_iter().map(|it| it.text).collect(), PhaseError::Logins)?;
+    }
     // No imported disk depends on an image's data, and `prepare` can copy it later.
     for error in runner.copier().copy_images(&shared.imported)? {
         runner.context.print_detail(&format!("warning: {error}"));
     }
     runner.apply(&manifest, Action::Create)?;
     runner.apply(&manifest, Action::Verify)?;
-    runner.copier().check(&group.list_copied_disks())?;
+    let copies = group.list_copied_disks();
+    let shortage = Vec::from_iter(runner.copier().check(&copies)?);
+    runner.context.require_consent(&shortage, "Continue? The cutover is rolled back if they do not fit.")?;
+    runner.copier().rehearse(&copies)?;
+    handover::network::rehearse(&runner.source, &group.documents)?;
     runner.state.advance(Position::Staged);
     runner.state.attempt = runner.cell().draw_number();
     Ok(())
@@ -217,7 +227,7 @@ fn transfer(runner: &mut Runner<'_>, group: &Group) -> Result<Duration, PhaseErr
     runner.state.advance(Position::Activated);
     runner.enter("activate", "starting the networks and servers here")?;
     // Networks are first, so that no floating IP waits for another server. Snapshots can wait for the guests.
-    let is_network = |kind: ItemKind| kind.area() == Area::Network;
+    let is_network = |kind: ItemKind| kind.area() == Area::Network && kind != ItemKind::LoadBalancer;
     let is_deferred = |kind: ItemKind| matches!(kind, ItemKind::Snapshot | ItemKind::ProjectAccess);
     runner.apply(&manifest.select(|entry| is_network(entry.key.kind)), Action::Activate)?;
     runner.apply(
@@ -240,6 +250,7 @@ fn acquire(runner: &mut Runner<'_>, group: &Group, manifest: &Manifest<'_>) -> R
 
     runner.state.advance(Position::Stopped);
     runner.state.is_released = false;
+    runner.state.is_unfenced = false;
     // After the stop, because a clean shutdown may need the network.
     runner.enter("fence", "disabling the addresses in the source, and adopting the disks in Ceph")?;
     fence(runner, group, manifest)?;
@@ -269,7 +280,9 @@ fn acquire(runner: &mut Runner<'_>, group: &Group, manifest: &Manifest<'_>) -> R
 fn fence(runner: &Runner<'_>, group: &Group, manifest: &Manifest<'_>) -> Result<(), PhaseError> {
     std::thread::scope(|scope| {
         let adoption = scope.spawn(|| runner.apply(manifest, Action::Adopt));
-        let fenced = runner.perform(group, handover::network::fence);
+        let fenced = runner
+            .perform(group, handover::balancer::fence)
+            .and_then(|()| runner.perform(group, handover::network::fence));
         adoption.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(fenced)
     })
 }

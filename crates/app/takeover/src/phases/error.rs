@@ -46,6 +46,12 @@ pub enum PhaseError {
     /// The plan has refusals.
     #[error("the cutover is refused. Fix these causes, or leave a resource in the source with --leave ID:{}", format_lines(.0))]
     Blocked(Vec<String>),
+    /// Users would gain or lose access.
+    #[error("the cutover would change who has access. Fix these causes, or accept them with --leave logins:{}", format_lines(.0))]
+    Logins(Vec<String>),
+    /// The project of a rehearsal could not be created.
+    #[error("the rehearsal cannot create its project in the source: {0}")]
+    Rehearsal(String),
     /// Linked projects were not named.
     #[error("these projects share resources with the named ones. Name them too; `plan` has the reasons:{}", format_lines(.0))]
     IncompleteGroup(Vec<String>),

@@ -23,6 +23,11 @@ impl Parameters {
         Ok(serde_json::from_str(&journal.options)?)
     }
 
+    /// Whether its project is that of a rehearsal.
+    pub fn is_rehearsal(&self) -> bool {
+        self.names == [importer::identity::REHEARSAL]
+    }
+
     /// The projects, for messages.
     pub fn format_names(&self) -> String {
         self.names.join(", ")
@@ -42,6 +47,7 @@ impl Parameters {
             nova_pool: given.nova_pool.or(stored.nova_pool).filter(|pool| !pool.is_empty()),
             // An empty domain is a valid setting of Nova.
             nova_domain: given.nova_domain.or(stored.nova_domain),
+            nova_machine_type: given.nova_machine_type.or(stored.nova_machine_type).filter(|name| !name.is_empty()),
             cinder_pools: merge(stored.cinder_pools, given.cinder_pools),
             physnets: merge(stored.physnets, given.physnets),
             leave: &given.leave | &stored.leave,

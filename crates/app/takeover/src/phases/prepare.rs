@@ -7,12 +7,16 @@ use networks::address::Pool;
 
 use super::context::{Context, Journals, SHARED, Summary};
 use super::error::{PhaseError, require_none};
+use super::group::Group;
 use super::parameters::Parameters;
 use super::runner::Runner;
 use super::survey::{Input, Survey};
-use crate::cell::{Begin, Phase};
-use crate::document::{Inventory, Key};
+use crate::cell::{Begin, Cell, Phase};
+use crate::document::{Inventory, ItemKind, Key};
+use crate::handover::HandoverError;
+use crate::json::{get_list, get_text};
 use crate::manifest::{Failure, Manifest};
+use crate::neutron::IS_VACATED;
 use crate::options::Options;
 use crate::{handover, prune};
 
@@ -44,6 +48,7 @@ pub fn prepare(context: Context<'_>, input: &Input, ranges: &[Pool]) -> Result<S
 
         runner.enter("addresses", "transferring the ranges of --addresses")?;
         for range in ranges {
+            refuse_moved_addresses(cell, &journals, *range)?;
             // The source loses the range first. After an interruption neither cloud allocates from it.
             let document = handover::network::hand_over_range(&runner.source, &imported, *range)?;
             let documents = Inventory::from_iter([document]);
@@ -55,6 +60,22 @@ pub fn prepare(context: Context<'_>, input: &Input, ranges: &[Pool]) -> Result<S
         let text = format!("{} resources imported, {} refused", imported.len(), refused.len());
         Ok(Summary { refused, ..context.conclude(Phase::Prepare, &[], &text) })
     })
+}
+
+/// Refuses a range with an address that a rollback would return to one of the source's ports.
+fn refuse_moved_addresses(cell: &dyn Cell, journals: &Journals, range: Pool) -> Result<(), PhaseError> {
+    for journal in journals.list_open() {
+        let group = Group::load(cell, journal)?;
+        for port in group.documents.of_kind(ItemKind::Port).filter(|port| port.body[IS_VACATED] == true) {
+            let mut addresses =
+                get_list(&port.body, "fixed_ips").iter().filter_map(|it| get_text(it, "ip_address").parse().ok());
+            if let Some(address) = addresses.find(|address| range.contains(*address)) {
+                let cause = format!("the imported {} has {address}. Choose an unused range", port.key());
+                return Err(HandoverError::Failed { resource: format!("the range {range}"), cause }.into());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The result of [`import_shared`].

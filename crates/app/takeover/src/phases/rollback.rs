@@ -39,7 +39,7 @@ pub fn roll_back(context: Context<'_>, name: &str, abandoned: &[String]) -> Resu
     })
 }
 
-/// Rolls back a `cutover` whose servers run in the source, so that nothing can be lost.
+/// Rolls back a `cutover` whose guests have not run here, so that nothing can be lost.
 pub(super) fn abort(cutover: &Runner<'_>) -> Result<Summary, PhaseError> {
     Runner::resume(cutover.context, &cutover.journal, Phase::Rollback)?.execute(|runner| restore(runner, &[]))
 }
@@ -108,6 +108,7 @@ fn require_originals(source: &Source, group: &Group) -> Result<(), PhaseError> {
 fn check_original(source: &Source, original: &Document) -> Result<(), HandoverError> {
     handover::compute::check(source, original)?;
     handover::volume::check(source, original)?;
+    handover::balancer::check(source, original)?;
     handover::network::check(source, original)
 }
 
@@ -123,7 +124,14 @@ fn restore(runner: &mut Runner<'_>, abandoned: &[String]) -> Result<Summary, Pha
         }
         runner.state.is_released = true;
         runner.enter("unfence", "enabling the ports, routers and floating IPs in the source")?;
-        runner.perform(&returning, handover::network::restore)?;
+        // A repetition would interrupt the traffic of servers that run again.
+        if !runner.state.is_unfenced {
+            // Ports are first, because a floating IP or a load balancer may need their addresses.
+            runner.perform(&returning.select(|it| it.kind == ItemKind::Port), handover::network::restore)?;
+            runner.perform(&returning.select(|it| it.kind != ItemKind::Port), handover::network::restore)?;
+            runner.perform(&returning, handover::balancer::restore)?;
+        }
+        runner.state.is_unfenced = true;
     }
     if (Position::Staged..Position::Returned).contains(&runner.state.position) {
         runner.enter("start", &format!("restoring {} in the source", returning.format_count(ItemKind::Server)))?;
@@ -134,6 +142,11 @@ fn restore(runner: &mut Runner<'_>, abandoned: &[String]) -> Result<Summary, Pha
         handover::network::return_addresses(&runner.source, &group.documents)?;
         // This is the last moment at which the cell can replace a resource that was deleted there.
         require_originals(&runner.source, &returning)?;
+    }
+    if (Position::Stopped..Position::Returned).contains(&runner.state.position) {
+        runner.enter("verify", "checking that the source's ports, routers and floating IPs work")?;
+        // Whatever has failed, a repetition restores it again.
+        runner.perform(&returning, handover::network::confirm).inspect_err(|_| runner.state.is_unfenced = false)?;
     }
 
     runner.state.advance(Position::Returned);

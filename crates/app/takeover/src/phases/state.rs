@@ -38,6 +38,9 @@ pub(super) struct State {
     pub position: Position,
     /// The cell has confirmed the release of all disks and addresses, and a rollback may have started servers in the source.
     pub is_released: bool,
+    /// A rollback has restored the addresses in the source. Earlier releases cannot decode it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unfenced: bool,
     /// Distinguishes the copies from those of an earlier cutover. It is random, because a tenant who could predict the name
     /// of a temporary image could supply its data.
     pub attempt: u64,

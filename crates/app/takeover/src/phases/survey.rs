@@ -25,7 +25,9 @@ pub fn plan(source: &Source, cell: Option<&dyn Cell>, input: &Input, names: &[St
     let survey = Survey { source, cell, options: &options, hashes: &input.hashes };
     let mut inventory = survey.read_shared()?;
     let named = find_projects(&inventory, names)?;
-    survey.analyse(&named, &mut inventory)
+    let mut plan = survey.analyse(&named, &mut inventory)?;
+    Planner { source, cell, options: &options }.add_login_differences(&inventory, &mut plan)?;
+    Ok(plan)
 }
 
 /// A reader of the source, with complete options.

@@ -3,6 +3,7 @@
 //! The [`Lab`] checks at each action that no server runs twice, and that no address has two owners.
 
 mod lab;
+mod source_faults;
 
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use crate::source::{Access, Call, parallel_map};
 
 const CUTOVER: [&str; 10] =
     ["freeze", "read", "stage", "lock", "stop", "fence", "disks", "verify", "activate", "enable"];
-const ROLLBACK: [&str; 7] = ["stop", "disks", "unfence", "start", "enable", "withdraw", "close"];
+const ROLLBACK: [&str; 8] = ["stop", "disks", "unfence", "start", "verify", "enable", "withdraw", "close"];
 
 type Command = fn(&Arc<Lab>) -> Result<Summary, PhaseError>;
 
@@ -127,7 +128,7 @@ fn cutover_reverses_a_rollback_from_each_step() {
         // Only a rollback that has begun to erase is completed first.
         copies += usize::from(["withdraw", "close"].contains(&step));
         assert_eq!(lab.mock.state().count("createImage"), copies, "{step}");
-        assert_eq!(lab.count_lines("Continue with") == 1, ["start", "enable"].contains(&step));
+        assert_eq!(lab.count_lines("Continue with") == 1, ["start", "verify", "enable"].contains(&step));
     }
 }
 
@@ -228,7 +229,9 @@ fn unconfirmed_step_transfers_nothing() {
     assert_eq!(lab.mock.state().count("os-stop"), 0);
 
     lab.model.lock().failing = Some(Action::Deactivate);
-    lab.mock.state().inject("PUT /ports/", 1, Fault::Respond(Response::new(403, "{}")));
+    lab.on_line("cutover: fence:", |lab| {
+        lab.mock.state().inject("PUT /ports/", 1, Fault::Respond(Response::new(403, "{}")));
+    });
     assert_fails(lab.cut_over(), "the source has not confirmed");
     assert_eq!(lab.model.lock().active.len(), 0);
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::mock::sample::{LAB, LAN, OFFICE, SERVER, SHOP, VOLUME};
+use crate::mock::sample::{BALANCER, LAB, LAN, OFFICE, SERVER, SHOP, USER, VOLUME, add_balancer, add_router};
 use crate::mock::{Fault, MockSource, Response, State};
 use crate::scratch::ScratchCell;
 use crate::source::Access;
@@ -148,6 +148,65 @@ fn resources_of_other_services_are_named() {
     mock.state().inject("lbaas", 8, Fault::Respond(Response::new(503, "")));
     assert_eq!(count_blockers(&plan_leaving(&mock, &["lab"], &[]), "--leave load-balancer"), 1);
     assert!(plan_leaving(&mock, &["lab"], &["load-balancer"]).groups[0].is_ready);
+}
+
+#[test]
+fn load_balancer_is_refused_without_its_certificate() {
+    let mock = MockSource::start();
+    add_balancer(&mut mock.state(), "amphora");
+    mock.state().add_service("key-manager", "barbican");
+    let plan = plan_leaving(&mock, &["shop"], &[]);
+    assert!(plan.groups[0].is_ready, "{plan}");
+
+    let secret = format!("https://elsewhere.invalid/v1/secrets/{VOLUME}");
+    let listener = json!({ "id": SERVER, "protocol": "TERMINATED_HTTPS", "protocol_port": 443, "default_tls_container_ref": secret });
+    mock.state().insert("octavia/lbaas/listeners", listener);
+    mock.state().find("octavia/lbaas/loadbalancers", BALANCER).unwrap()["listeners"] = json!([{ "id": SERVER }]);
+    mock.state().inject("/barbican/ payload", 1, Fault::Respond(Response::new(403, "{}")));
+    assert_eq!(count_blockers(&plan_leaving(&mock, &["shop"], &[]), "[service_auth]"), 1);
+}
+
+#[test]
+fn dns_records_and_bgp_block_until_they_are_accepted() {
+    let mock = MockSource::start();
+    add_router(&mut mock.state());
+    mock.state().add_service("dns", "designate");
+    mock.state().insert("network/extensions", json!({ "alias": "bgp" }));
+    mock.state().insert("network/bgp-speakers", json!({ "id": "1", "name": "edge", "networks": [OFFICE.id()] }));
+    mock.state().find("network/subnets", &LAN.subnet_id()).unwrap()["dns_publish_fixed_ip"] = true.into();
+    mock.state().find("network/networks", &LAN.id()).unwrap()["dns_domain"] = "example.com.".into();
+    mock.state().find("network/ports", &LAN.port_id(10)).unwrap()["dns_name"] = "web".into();
+    let plan = plan_leaving(&mock, &["shop"], &[]);
+    let texts = ["DNS record web.example.com.", "BGP announcement edge for gate"];
+    assert_eq!(texts.map(|text| count_blockers(&plan, text)), [1, 1], "{plan}");
+    let plan = plan_leaving(&mock, &["shop"], &[DNS_RECORDS, BGP]);
+    assert!(plan.groups[0].is_ready, "{plan}");
+}
+
+#[test]
+fn users_who_gain_or_lose_access_are_named() {
+    let mock = MockSource::start();
+    let scratch = ScratchCell::start().unwrap();
+    let source = mock.open(Access::ReadOnly);
+    let options = Options::default();
+    let shared = read::read_shared(&source, &options).unwrap();
+    let run = scratch.begin().unwrap();
+    Manifest::new(&shared, &options).apply(scratch.cell(), &run, importer::Action::Create, &|_, _| {}).unwrap();
+    let compare = || {
+        let shared = read::read_shared(&source, &options).unwrap();
+        let differences = logins::compare(&source, scratch.cell(), &shared, &[SHOP.to_owned()]).unwrap();
+        Vec::from_iter(differences.into_iter().map(|it| it.text))
+    };
+    assert_eq!(compare(), [""; 0]);
+
+    let bob = json!({ "id": "bob", "name": "Bob", "domain_id": "default", "enabled": true });
+    mock.state().insert("identity/users", bob);
+    mock.state().list("identity/role_assignments")[0]["user"]["id"] = "bob".into();
+    let expected = [
+        format!("alice ({USER}) has no role in the source, and member, reader here"),
+        "Bob (bob) loses access: the cell has no user with that id".to_owned(),
+    ];
+    assert_eq!(compare(), expected);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::findings::Verdict;
 /// The most imported resources that are named below one finding. All others are named without a limit.
 const EXAMPLES_MAX: usize = 3;
 /// The parts of every source that have no findings.
-const UNLISTED: &str = "the services' configuration and policy files, default quotas, quotas of single users, action \
+const UNLISTED: &str = "the services' configuration and policy files, quotas of single users, action \
                         histories, console logs, deleted servers, tokens, former passwords, lockouts and the catalog";
 
 impl fmt::Display for Plan {

@@ -5,12 +5,12 @@ mod server;
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::document::{Document, Inventory, ItemKind, Projects};
 use crate::json::as_list;
 use crate::options::Options;
-use crate::source::{Call, Source, SourceError, parallel_map};
+use crate::source::{Call, Service, Source, SourceError, parallel_map};
 
 pub(super) fn read_shared(source: &Source, _options: &Options, inventory: &mut Inventory) -> Result<(), SourceError> {
     let flavors = source.list(Call::compute("flavors/detail").query("is_public", "None"), "flavors")?;
@@ -35,7 +35,20 @@ pub(super) fn read_shared(source: &Source, _options: &Options, inventory: &mut I
         document.body["mainstay:source"] = source.fingerprint().into();
         inventory.insert(document);
     }
+    inventory.insert(super::describe_defaults(source, "compute", &read_default_quotas(source)?));
     Ok(())
+}
+
+/// Those of Nova and Cinder, whose names differ. A policy may hide them.
+fn read_default_quotas(source: &Source) -> Result<Value, SourceError> {
+    let mut limits = Map::new();
+    for service in [Service::Compute, Service::Volume].into_iter().filter(|service| source.has_service(*service)) {
+        match source.get(Call::new(service, "os-quota-class-sets/default")) {
+            Err(error) if error.status().is_some() => {}
+            response => limits.extend(response?["quota_class_set"].as_object().cloned().unwrap_or_default()),
+        }
+    }
+    Ok(limits.into())
 }
 
 pub(super) fn read_projects(

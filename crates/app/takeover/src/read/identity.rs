@@ -179,7 +179,7 @@ impl KeystoneReader<'_> {
     fn read_members(&mut self) -> Result<BTreeSet<String>, SourceError> {
         let groups = self.list_ids(ItemKind::Group);
         let mut users = BTreeSet::new();
-        for (group, members) in groups.iter().zip(self.list_below("groups", &groups, "users")?) {
+        for (group, members) in groups.iter().zip(parallel_map(&groups, |group| self.list_members(group))?) {
             for user in members.iter().map(read_id) {
                 users.insert(user.to_owned());
                 if !is_derived_id(group) {
@@ -192,6 +192,30 @@ impl KeystoneReader<'_> {
             }
         }
         Ok(users)
+    }
+
+    fn list_members(&self, group: &str) -> Result<Vec<Value>, SourceError> {
+        match self.source.list(Call::identity("groups").segment(group).segment("users"), "users") {
+            // Keystone fails if a directory's group has a member without a user id, such as another group.
+            Err(error) if error.status() == Some(404) && is_derived_id(group) => self.search_members(group),
+            listed => listed.or_else(ignore_absence),
+        }
+    }
+
+    /// Asks for the groups of each user of the domain, as a login does.
+    fn search_members(&self, group: &str) -> Result<Vec<Value>, SourceError> {
+        let domain = self.inventory.get(ItemKind::Group, group).and_then(|it| it.body["domain_id"].as_str());
+        let users =
+            match self.source.list(Call::identity("users").query("domain_id", domain.unwrap_or_default()), "users") {
+                // The plan names a domain that cannot be listed.
+                Err(SourceError::Incomplete { .. } | SourceError::Unavailable { .. }) => Vec::new(),
+                listed => listed?,
+            };
+        let ids: Vec<String> = users.iter().map(|user| read_id(user).to_owned()).collect();
+        let memberships = self.list_below("users", &ids, "groups")?;
+        let members =
+            users.into_iter().zip(memberships).filter(|(_, groups)| groups.iter().any(|it| it["id"] == group));
+        Ok(members.map(|(user, _)| user).collect())
     }
 
     /// Reads the identity providers and the mappings, and returns the providers' users.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::balancer::Octavia;
 use crate::document::{Document, Inventory, ItemKind, Projects};
 use crate::json::get_text;
 use crate::neutron::{Collection, EXCLUSIVE, FORWARDINGS, SHARABLE, find_project};
@@ -22,13 +23,19 @@ pub(super) fn read_projects(
     source: &Source,
     options: &Options,
     projects: Projects<'_>,
+    octavia: &Octavia,
     inventory: &mut Inventory,
 ) -> Result<(), SourceError> {
     // These come first, so that everything that they refer to is listed too.
     let mut exclusive = list_all(source, EXCLUSIVE)?;
     let mut all = read_sharable(source)?;
     read_forwardings(source, &mut exclusive)?;
+    let amphora_ports = octavia.claim_ports(&mut exclusive);
     topology::add_exclusive(&mut all, exclusive, &options.leave);
+    if uses_ovn(source)? {
+        topology::mark_vacated(&mut all);
+    }
+    all.extend(amphora_ports);
     for document in all.iter() {
         match &document.project {
             Some(project) if projects.contains(project) => inventory.insert(document.clone()),
@@ -40,6 +47,12 @@ pub(super) fn read_projects(
         }
     }
     Ok(())
+}
+
+fn uses_ovn(source: &Source) -> Result<bool, SourceError> {
+    let agents =
+        if source.has_extension("agent")? { source.list(Call::network("agents"), "agents")? } else { Vec::new() };
+    Ok(agents.iter().any(|agent| get_text(agent, "agent_type").starts_with("OVN")))
 }
 
 fn read_sharable(source: &Source) -> Result<Inventory, SourceError> {
@@ -107,5 +120,6 @@ fn read_quotas(source: &Source, inventory: &mut Inventory) -> Result<(), SourceE
     };
     let quotas: Vec<Document> = inventory.of_kind(ItemKind::Project).map(describe).collect();
     inventory.extend(quotas);
+    inventory.insert(super::describe_defaults(source, "network", &defaults["quota"]));
     Ok(())
 }

@@ -117,7 +117,8 @@ pub struct Call {
     pub(super) query: Vec<(String, String)>,
     pub(super) headers: BTreeMap<&'static str, String>,
     pub(super) version: Option<Microversion>,
-    pub(super) is_repeatable: bool,
+    /// `None`: it follows from the method.
+    pub(super) is_repeatable: Option<bool>,
     pub(super) is_paged_by_offset: bool,
 }
 
@@ -139,7 +140,7 @@ impl Call {
             query: Vec::new(),
             headers: BTreeMap::new(),
             version: None,
-            is_repeatable: false,
+            is_repeatable: None,
             is_paged_by_offset: false,
         }
     }
@@ -191,7 +192,13 @@ impl Call {
 
     /// Declares that a second execution of this `POST` or `PATCH` is harmless.
     pub fn repeatable(mut self) -> Call {
-        self.is_repeatable = true;
+        self.is_repeatable = Some(true);
+        self
+    }
+
+    /// Returns an unknown outcome at once, whatever the method.
+    pub fn once(mut self) -> Call {
+        self.is_repeatable = Some(false);
         self
     }
 

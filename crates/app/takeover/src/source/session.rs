@@ -51,6 +51,20 @@ impl Session {
         Ok(Session { login, origin, token, description: response.body["token"].clone() })
     }
 
+    /// A session at the same Keystone with other `credentials`.
+    pub(super) fn reopen(
+        &self,
+        transport: &Transport,
+        credentials: &Value,
+        origin: String,
+    ) -> Result<Session, SourceError> {
+        let mut login = self.login.clone();
+        login.set_body(credentials);
+        let response = log_in(transport, &login, &origin)?;
+        let token = Mutex::new(Ok(read_token(&login, &response)?));
+        Ok(Session { login, origin, token, description: response.body["token"].clone() })
+    }
+
     /// Returns the project of the token.
     pub(super) fn require_administrator(&self) -> Result<&str, SourceError> {
         let refuse = |cause: &str| Err(SourceError::NotAdministrator { cause: cause.to_owned() });

@@ -49,9 +49,7 @@ impl Settings {
 }
 
 fn load_trust(cloud: &Cloud) -> anyhow::Result<Trust> {
-    // OpenStack's clients also accept a file as the value of `verify`.
-    let named = cloud.get("verify").filter(|value| world::boolean::parse(value).is_none());
-    match named.map(expand_path).or_else(|| cloud.find_cacert()) {
+    match cloud.find_cacert() {
         Some(file) => Trust::load(&file),
         None => Trust::system_and(&[]),
     }

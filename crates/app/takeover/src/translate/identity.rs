@@ -4,6 +4,7 @@ mod access;
 mod accounts;
 mod credentials;
 mod federation;
+mod holders;
 #[cfg(test)]
 mod tests;
 mod translation;
@@ -51,6 +52,7 @@ pub(super) fn translate(
         ItemKind::Mapping => Some(federation::translate_mapping(cx)?),
         ItemKind::IdentityProvider => Some(federation::translate_provider(cx)?),
         ItemKind::Listing => Some(Item::Listing(listing::decode(&members)?)),
+        ItemKind::RoleHolders => Some(Item::RoleHolders(holders::translate(&members)?)),
         ItemKind::Trust => {
             cx.skip("trusts serve the source's services, such as Heat. Create it again if a program here needs it")
         }

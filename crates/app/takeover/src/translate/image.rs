@@ -66,7 +66,8 @@ pub(super) fn translate(
     let members = Members::new(&document.body);
     if document.kind == ItemKind::DiskCopy {
         if let Some(gib) = members.number("planned_gib")? {
-            return Ok(vec![Item::PlannedCopy { disk: members.parse("disk")?, gib }.into()]);
+            let total_gib = members.number("total_gib")?.unwrap_or_default();
+            return Ok(vec![Item::PlannedCopy { disk: members.parse("disk")?, gib, total_gib }.into()]);
         }
         let format = read_disk_format(members.text("disk_format")?)?.unwrap_or(DiskFormat::Raw);
         let copy = DiskCopy { disk: members.parse("disk")?, version: members.text("version")?.to_owned(), format };

@@ -19,7 +19,7 @@ use crate::document::{Document, Inventory, ItemKind, Key};
 use crate::findings::Findings;
 use crate::json::{get_list, get_text};
 use crate::members::{Members, Refusal};
-use crate::neutron::{EXTERNAL_PORT, INTERFACES, LINKS, STAYS, stays};
+use crate::neutron::{EXTERNAL_PORT, INTERFACES, IS_OF_AMPHORA, LINKS, STAYS, stays};
 use crate::options::Options;
 use attributes::{Translation, read_pools};
 
@@ -30,6 +30,10 @@ pub(super) fn translate(
 ) -> Result<Vec<importer::Item>, Refusal> {
     if let Some(reason) = document.body[STAYS].as_str() {
         findings.leave(document, reason);
+        return Ok(Vec::new());
+    }
+    if document.body[IS_OF_AMPHORA] == true {
+        findings.leave(document, "it belongs to an amphora, and is deleted with that by the commit");
         return Ok(Vec::new());
     }
     for (other, reason) in document.body[LINKS].as_object().into_iter().flatten() {
@@ -117,7 +121,7 @@ fn read_quota(members: &Members<'_>, translation: &mut Translation<'_>) -> Resul
 
 /// Refuses the bound ports of servers that are not cut over with them, since the fence would disconnect those.
 pub(super) fn review(inventory: &Inventory, _options: &Options, findings: &mut Findings) {
-    for port in inventory.of_kind(ItemKind::Port).filter(|port| !stays(port)) {
+    for port in inventory.of_kind(ItemKind::Port).filter(|port| !stays(port) && port.body[IS_OF_AMPHORA] != true) {
         let server = get_text(&port.body, "device_id");
         let is_nic = get_text(&port.body, "device_owner").starts_with("compute:") && port.body["status"] == "ACTIVE";
         if is_nic && !server.is_empty() && inventory.get(ItemKind::Server, server).is_none() {

@@ -13,7 +13,7 @@ use node_spec::adoption::{ForeignImage, is_plain_name};
 use servers::ServerId;
 use volumes::import::{ImportedVolume, RbdSource, server_disk_id};
 use volumes::volume_type::BUILT_IN_NAME;
-use volumes::{CopyOf, Resource, Snapshot, Volume, VolumeRecord};
+use volumes::{CopyOf, Resource, Snapshot, Volume, VolumeId, VolumeRecord};
 use world::Wall;
 
 use crate::document::{Document, Inventory, ItemKind};
@@ -36,8 +36,8 @@ const IGNORED: &[&str] = &[
 ];
 const READ_ONLY: &str = "readonly";
 
-/// The root disk of a server in Nova's Ceph pool.
-pub(crate) struct RootDisk<'a> {
+/// A disk of a server in Nova's Ceph pool.
+pub(crate) struct PoolDisk<'a> {
     pub(crate) server: ServerId,
     pub(crate) project: ProjectId,
     pub(crate) user: UserId,
@@ -47,7 +47,7 @@ pub(crate) struct RootDisk<'a> {
 }
 
 /// The hidden volume as which a root disk is adopted.
-pub(crate) fn root_disk(disk: RootDisk<'_>) -> Item {
+pub(crate) fn root_disk(disk: PoolDisk<'_>) -> Item {
     let record = VolumeRecord {
         resource: Resource::Volume(Volume { is_server_disk: true, ..Volume::default() }),
         name: "root disk".to_owned(),
@@ -55,6 +55,16 @@ pub(crate) fn root_disk(disk: RootDisk<'_>) -> Item {
         ..VolumeRecord::minimal(server_disk_id(disk.server.guest()), disk.project, disk.user, disk.gib, disk.created)
     };
     let image = ForeignImage { name: format!("{}_disk", disk.server), fsid: None };
+    Item::Volume(Box::new(ImportedVolume { record, source: Some(RbdSource { pool: disk.pool.to_owned(), image }) }))
+}
+
+/// The ordinary volume `id` as which the ephemeral or swap disk whose name ends with `suffix` is adopted.
+pub(crate) fn local_disk(disk: PoolDisk<'_>, id: VolumeId, suffix: &str) -> Item {
+    let image = ForeignImage { name: format!("{}{suffix}", disk.server), fsid: None };
+    let record = VolumeRecord {
+        name: image.name.clone(),
+        ..VolumeRecord::minimal(id, disk.project, disk.user, disk.gib, disk.created)
+    };
     Item::Volume(Box::new(ImportedVolume { record, source: Some(RbdSource { pool: disk.pool.to_owned(), image }) }))
 }
 

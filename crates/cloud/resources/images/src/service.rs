@@ -129,6 +129,11 @@ pub struct Images {
 }
 
 impl Images {
+    /// Whether this host has the space for data of this size.
+    pub fn has_space(&self, bytes: u64) -> bool {
+        self.blobs.check_space(bytes).is_ok()
+    }
+
     /// Reads a state that is at least as new as this call, such as a page of an [`ImageList`](crate::ImageList).
     pub async fn read<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
         self.view.read(read).await

@@ -14,7 +14,7 @@ use crate::item::{Item, ManifestItem, Relations};
 use crate::key::Key;
 use crate::restore::Authority;
 use crate::services::Services;
-use crate::{balancer, compute, identity, image, network, volume};
+use crate::{balancer, balancer_import, compute, identity, image, network, volume};
 
 macro_rules! imported {
     ($($domain:ident),*) => {$(
@@ -46,7 +46,7 @@ macro_rules! imported {
     )*};
 }
 
-imported!(identity, image, network, volume, compute);
+imported!(identity, image, network, volume, compute, balancer_import);
 
 /// The items that restore `entry` with the rights of `authority`.
 pub fn list_restorable(entry: &BinEntry, authority: &Authority) -> Result<Vec<Item>, ImportError> {

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use auth::DomainId;
+use identity::import::holders::RoleHolders;
 use identity::import::prune::{self, Listing};
 use identity::import::{Import, SourceRecord};
 use identity::ops::mappings::Mappings;
 use identity::ops::providers::{ProviderPatch, Providers};
-
+use identity::record::import_mark::is_staged;
 use identity::record::{Actor, IdentityProvider, Mapping, Project, Protocol, Provenance, Target};
 use identity::{Error, Identity};
 use images::Image;
@@ -18,6 +19,9 @@ use crate::action::{Action, Presence};
 use crate::error::ImportError;
 use crate::key::{ItemKind, Key};
 use crate::services::Services;
+
+/// The name and the tag of the project that a rehearsal creates in the source.
+pub const REHEARSAL: &str = "mainstay-rehearsal";
 
 /// A resource of the identity service. Only [`Item::ProjectAccess`] takes part in a cutover.
 #[derive(Clone, Debug)]
@@ -32,6 +36,8 @@ pub enum Item {
     Provider(NewProvider),
     /// The ids that the source still has. Creating it removes the other imported records, or images.
     Listing(Listing),
+    /// The users of a project in the source. It is only checked, and [`Presence::Changed`] has the differences.
+    RoleHolders(RoleHolders),
 }
 
 /// An identity provider without OpenID Connect settings, which therefore accepts no login yet.
@@ -62,6 +68,7 @@ impl Item {
             Item::Mapping(mapping) => Key::new(ItemKind::Mapping, &mapping.id),
             Item::Provider(provider) => Key::new(ItemKind::IdentityProvider, &provider.id),
             Item::Listing(listing) => Key::new(ItemKind::Listing, format_args!("{}{}", listing.table, listing.start)),
+            Item::RoleHolders(holders) => Key::new(ItemKind::RoleHolders, &holders.project),
         }
     }
 
@@ -75,7 +82,7 @@ impl Item {
                     provider.protocols.values().map(|protocol| Key::new(ItemKind::Mapping, &protocol.mapping));
                 mappings.chain([Key::new(ItemKind::Domain, &provider.domain)]).collect()
             }
-            Item::Mapping(_) | Item::Listing(_) => Vec::new(),
+            Item::Mapping(_) | Item::Listing(_) | Item::RoleHolders(_) => Vec::new(),
         }
     }
 }
@@ -148,6 +155,8 @@ pub(crate) fn check(services: &Services, reader: &Reader<'_>, item: &Item) -> Re
         }
         Item::Mapping(mapping) => Ok(reader.entry(&mapping.key()).is_some()),
         Item::Provider(provider) => find_provider(reader, provider).map(|found| found.is_some()),
+        Item::RoleHolders(holders) if reader.entry_of::<Project>(&holders.project).is_none() => Ok(false),
+        Item::RoleHolders(holders) => return Ok(Presence::Changed(holders.list_differences(reader)?)),
         Item::Listing(listing) => {
             let absent = listing.find_absent(reader)?;
             return Ok(Presence::Changed(
@@ -182,7 +191,11 @@ pub(crate) async fn apply(services: &Services, _cx: &Cx, action: Action, item: &
                 Action::Create | Action::Adopt | Action::ReturnDisks | Action::Commit => {}
             }
         }
+        Item::Record(_, SourceRecord::Project(project)) if action == Action::Withdraw => {
+            remove_rehearsal(identity, project).await?
+        }
         Item::Record(..) | Item::Mapping(_) | Item::Provider(_) | Item::Listing(_) if action != Action::Create => {}
+        Item::RoleHolders(_) => {}
         Item::Record(provenance, record) => Import { identity, provenance }.apply(record).await?,
         Item::Mapping(mapping) => ignore_duplicate(Mappings::new(identity).create(mapping).await)?,
         Item::Provider(provider) => create_provider(identity, provider).await?,
@@ -192,6 +205,18 @@ pub(crate) async fn apply(services: &Services, _cx: &Cx, action: Action, item: &
         Item::Listing(listing) => prune::prune(identity, listing).await?,
     }
     Ok(())
+}
+
+/// Deletes the project of a rehearsal. Any other outlasts a rollback.
+async fn remove_rehearsal(identity: &Identity, project: &Project) -> Result<(), Error> {
+    let is_rehearsal = project.tags.iter().any(|tag| tag == REHEARSAL);
+    if !is_rehearsal || !identity.query(|reader| Ok(is_staged(reader, &project.id)?)).await? {
+        return Ok(());
+    }
+    match identity.delete_project(project.id.as_str()).await {
+        Err(Error::NotFound { .. }) => Ok(()),
+        deleted => deleted,
+    }
 }
 
 /// The cell's provider with that id. If it had another issuer, other people would log in as the imported users.

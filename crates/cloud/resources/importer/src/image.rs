@@ -34,6 +34,8 @@ pub enum Item {
         disk: Uuid,
         /// The size of the disk.
         gib: u64,
+        /// That of all disks of its cutover. If their copies may not fit, it is [`Presence::Changed`].
+        total_gib: u64,
     },
 }
 
@@ -61,7 +63,9 @@ pub(crate) fn check(services: &Services, reader: &Reader<'_>, item: &Item) -> Re
         Item::Image(source) => source,
         Item::DiskCopy(copy) if disk_copy::is_complete(reader, copy)? => return Ok(Presence::Present),
         Item::DiskCopy(_) => return Ok(Presence::Absent),
-        Item::PlannedCopy { disk, gib } => return check_planned_copy(services, reader, *disk, *gib),
+        Item::PlannedCopy { disk, gib, total_gib } => {
+            return check_planned_copy(services, reader, *disk, *gib, *total_gib);
+        }
     };
     let mut changes = Txn::new();
     if let Err(error) = source.plan(reader, &mut changes) {
@@ -74,7 +78,13 @@ pub(crate) fn check(services: &Services, reader: &Reader<'_>, item: &Item) -> Re
     })
 }
 
-fn check_planned_copy(services: &Services, reader: &Reader<'_>, disk: Uuid, gib: u64) -> Result<Presence, ImportError> {
+fn check_planned_copy(
+    services: &Services,
+    reader: &Reader<'_>,
+    disk: Uuid,
+    gib: u64,
+    total_gib: u64,
+) -> Result<Presence, ImportError> {
     let id = disk_copy::image_id(disk);
     let holder = match reader.get::<Image>(&id)? {
         Some((image, _)) => (!needed::is_retained(&image)).then_some("a tenant's image"),
@@ -93,6 +103,9 @@ fn check_planned_copy(services: &Services, reader: &Reader<'_>, disk: Uuid, gib:
         return Ok(Presence::Conflict(format!(
             "its copy may need {needed_gib} GiB, and image.size_max_gib is {max_gib}. Raise that setting"
         )));
+    }
+    if !services.images.has_space(total_gib.saturating_mul(1 << 30)) {
+        return Ok(Presence::Changed(vec!["space".to_owned()]));
     }
     Ok(Presence::Absent)
 }

@@ -118,6 +118,8 @@ kinds! {
     PortAttachment: Compute, "port attachment";
     Secret: Identity, "secret";
     Container: Identity, "secret container";
+    RoleHolders: Identity, "list of role holders";
+    DefaultQuota: Compute, "default quota";
 }
 
 impl fmt::Display for ItemKind {

@@ -8,6 +8,7 @@
 
 mod action;
 mod balancer;
+pub mod balancer_import;
 pub mod compute;
 mod domains;
 mod error;

@@ -279,7 +279,7 @@ pub const KINDS: &[ResourceKind] = &[
     },
     ResourceKind {
         kind: ItemKind::Container,
-        tables: &[Container::TABLE],
+        tables: &[Container::TABLE, key_manager::Order::TABLE],
         uses: &[ItemKind::Secret],
         is_billed: false,
         rollback: Rollback::Listed,
@@ -308,11 +308,18 @@ pub fn list_keys(reader: &Reader<'_>, project: &ProjectId) -> Result<Vec<Key>, I
     for declared in KINDS.iter().filter(|it| it.rollback != Rollback::Omitted) {
         // The command of the previous release cannot decode the key manager's kinds.
         if declared.deletion.is_some() || store_format::mark::has_format(reader, proto::release::Format::V5) {
-            let own = (declared.list)(reader, project)?.into_iter().filter(|it| !it.is_in_source);
+            let is_part = |it: &Resource| declared.kind == ItemKind::Port && is_member_port(reader, &it.id);
+            let own = (declared.list)(reader, project)?.into_iter().filter(|it| !it.is_in_source && !is_part(it));
             keys.extend(own.map(|it| Key::new(declared.kind, it.id)));
         }
     }
     Ok(keys)
+}
+
+/// A load balancer creates and deletes these by itself.
+fn is_member_port(reader: &Reader<'_>, id: &str) -> bool {
+    let port = reader.get_by_text::<Port>(id).ok().flatten();
+    port.is_some_and(|(port, _)| matches!(port.balancer(), Some((_, networks::BalancerPortRole::Members))))
 }
 
 #[cfg(test)]

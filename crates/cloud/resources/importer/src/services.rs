@@ -82,6 +82,7 @@ impl Services {
             networks: self.networks.with_commit_hook(hook),
             volumes: self.volumes.with_commit_hook(hook),
             servers: self.servers.with_commit_hook(hook),
+            balancers: self.balancers.with_commit_hook(hook),
             key_pairs: self.key_pairs.with_commit_hook(hook),
             migrations: self.migrations.with_commit_hook(hook),
             ..self.clone()

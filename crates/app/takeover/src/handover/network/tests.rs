@@ -45,6 +45,28 @@ fn restored_port_has_its_original_state() {
 }
 
 #[test]
+fn firewall_flows_of_a_shared_segment_are_removed() {
+    let mock = MockSource::start();
+    for port in mock.state().list("network/ports") {
+        port["binding:vif_details"] = json!({ "ovs_hybrid_plug": false });
+        port["port_security_enabled"] = true.into();
+        port["security_groups"] = json!(["a", "b"]);
+    }
+    let source = mock.open(Access::ReadWrite);
+    let originals = read_all(&source, &Options::default());
+    let describe = |port: &Value| json!([port["port_security_enabled"], port["security_groups"]]);
+    let list_filters = || Vec::from_iter(mock.state().list("network/ports").iter().map(describe));
+    let filtered = json!([true, ["a", "b"]]);
+
+    originals.iter().try_for_each(|original| fence(&source, original)).unwrap();
+    assert_eq!(list_filters(), [filtered.clone(), json!([false, []])]);
+    originals.iter().try_for_each(|original| restore(&source, original)).unwrap();
+    assert_eq!(list_filters(), [filtered.clone(), filtered]);
+    mock.state().list("network/ports")[1]["security_groups"] = json!(["b", "a"]);
+    originals.iter().try_for_each(|original| confirm(&source, original)).unwrap();
+}
+
+#[test]
 fn concurrent_changes_of_pools_both_survive() {
     let mock = MockSource::start();
     let source = mock.open(Access::ReadWrite);

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use crate::cell::{Batch, Begin, Capacity, Cell, CellError, Journal, Progress, Run};
 use crate::document::{Inventory, ItemKind, Key};
 use crate::hashes::Hashes;
-use crate::mock::MockSource;
 use crate::mock::sample::{LAN, OFFICE, SERVER, SHOP, VOLUME};
+use crate::mock::{MockSource, State};
 use crate::options::Options;
 use crate::phases::{self, Context, Input, PhaseError, Summary, Terminal};
 use crate::scratch::ScratchCell;
@@ -53,7 +53,13 @@ pub(super) struct Lab {
 impl Lab {
     /// A prepared cell. The server boots from a volume in Ceph.
     pub(super) fn start() -> Arc<Lab> {
+        Lab::start_with(|_| {})
+    }
+
+    /// The same after a change of the source.
+    pub(super) fn start_with(change: impl FnOnce(&mut State)) -> Arc<Lab> {
         let mock = MockSource::start();
+        change(&mut mock.state());
         let source = mock.open(Access::ReadWrite);
         let lab = Arc::new(Lab { mock, source, model: Mutex::default(), scratch: ScratchCell::start().unwrap() });
         let summary = lab.run(|context| phases::prepare(context, &build_input(Options::default()), &[])).unwrap();

@@ -10,8 +10,8 @@ use serde_json::Value;
 use crate::document::{Document, Inventory, ItemKind, Key};
 use crate::json::{get_list, get_text};
 use crate::neutron::{
-    AGENT_PORTS, EXTERNAL_PORT, FORWARDINGS, INTERFACES, IS_NEEDED, IS_ON_OVERLAY, LINKS, OCCUPIED, POLICIES, PortRole,
-    SHARABLE, STAYS, describe_addresses, is_physical, parse_pools, stays,
+    AGENT_PORTS, EXTERNAL_PORT, FORWARDINGS, INTERFACES, IS_NEEDED, IS_ON_OVERLAY, IS_VACATED, IS_VIP, LINKS, OCCUPIED,
+    POLICIES, PortRole, SHARABLE, STAYS, describe_addresses, is_physical, parse_pools, stays,
 };
 
 /// The members that name another resource, in a body or in one of its parts.
@@ -37,7 +37,9 @@ fn list_references(document: &Document) -> Vec<Key> {
         keys.extend(REFERENCES.iter().filter_map(|(name, kind)| Some(Key::new(*kind, object[*name].as_str()?))));
     }
     for (name, kind) in [("security_groups", ItemKind::SecurityGroup), ("subnets", ItemKind::Subnet)] {
-        keys.extend(get_list(body, name).iter().filter_map(|id| Some(Key::new(kind, id.as_str()?))));
+        // The group of a VIP is Octavia's own.
+        let ids = get_list(body, name).iter().filter(|_| body[IS_VIP] != true);
+        keys.extend(ids.filter_map(|id| Some(Key::new(kind, id.as_str()?))));
     }
     if PortRole::of(body) == PortRole::Interface {
         keys.push(Key::new(ItemKind::Router, get_text(body, "device_id")));
@@ -220,6 +222,26 @@ fn mark_occupied(all: &mut Inventory, ports: &[Document]) {
                     fixed["ip_address"].clone(),
                 );
             }
+        }
+    }
+}
+
+/// Marks the ports that servers of both clouds can reach directly. OVN answers ARP for a disabled port, and drops the frames to
+/// its MAC address. Behind a router all ports move together, and floating IPs would prevent a change of their addresses.
+pub(crate) fn mark_vacated(all: &mut Inventory) {
+    let interfaces = all.of_kind(ItemKind::Port).filter(|port| PortRole::of(&port.body) == PortRole::Interface);
+    let routed: BTreeSet<&str> = interfaces.map(|port| get_text(&port.body, "network_id")).collect();
+    let is_in_both = |network: &Document| {
+        is_physical(&network.body)
+            && (network.project.is_none() || network.body[IS_NEEDED] == true)
+            && !routed.contains(&*network.id)
+    };
+    let is_vacated =
+        |port: &&Document| all.get(ItemKind::Network, get_text(&port.body, "network_id")).is_some_and(is_in_both);
+    let ids: Vec<String> = all.of_kind(ItemKind::Port).filter(is_vacated).map(|port| port.id.clone()).collect();
+    for id in ids {
+        if let Some(body) = all.body_mut(ItemKind::Port, &id) {
+            body[IS_VACATED] = true.into();
         }
     }
 }

@@ -36,6 +36,7 @@ pub(super) fn translate(
     document: &Document,
     members: &Members<'_>,
     flavor: &Flavor,
+    options: &Options,
     findings: &mut Findings,
 ) -> Result<ServerDisks, Refusal> {
     if members.get("mainstay:image").is_null() {
@@ -46,6 +47,11 @@ pub(super) fn translate(
     let mut image_properties: Properties = members.decode("mainstay:image")?;
     if image_properties.get("disk_format").is_some_and(|format| format == "iso") {
         return Err(Refusal::new("it boots from an ISO image. Create a server from the installed disk"));
+    }
+    if let Some(setting) = &options.nova_machine_type {
+        // The setting has one type for each architecture.
+        let own = setting.split(',').map(str::trim).find_map(|entry| entry.strip_prefix("x86_64=")).unwrap_or(setting);
+        image_properties.entry("hw_machine_type".to_owned()).or_insert_with(|| own.to_owned());
     }
     let selected = hardware::of(&image_properties, &flavor.extra_specs).map_err(Refusal)?;
     if selected.contains_key(node_spec::security::TPM_VERSION) {
@@ -102,7 +108,7 @@ fn infer_bus(device: &str, preferred: Bus) -> Result<Bus, Refusal> {
     }
 }
 
-/// No API reads an ephemeral or swap disk.
+/// No API reads an ephemeral or swap disk that is not in Ceph.
 pub(super) fn check_blank_disks(
     document: &Document,
     flavor: &Flavor,
@@ -111,7 +117,7 @@ pub(super) fn check_blank_disks(
 ) -> Result<(), Refusal> {
     if flavor.ephemeral_gib > 0 && !options.discards_ephemeral {
         return Err(Refusal::new(
-            "it has an ephemeral disk, whose data no API exports. Save that data on a volume, and use --discard-ephemeral",
+            "it has an ephemeral disk, whose data no API exports. If it is in Ceph, give --nova-pool. Otherwise save that data on a volume, and use --discard-ephemeral",
         ));
     }
     if flavor.ephemeral_gib > 0 {

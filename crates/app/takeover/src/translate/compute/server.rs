@@ -3,10 +3,12 @@
 use base64::Engine;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use importer::compute::Item;
+use node_spec::adoption::EPHEMERAL_SUFFIX;
 use serde_json::Value;
 use servers::import::{ImportedAttachment, ImportedNic, ImportedPower, ImportedServer, RootDisk};
 use servers::server::NovaIdentity;
 use servers::{Access, DiskRequest, Flavor, Hints, NewServer, NicRequest};
+use volumes::VolumeId;
 
 use super::disks::{self, ServerDisks, locate_root};
 use super::translate_sizes;
@@ -53,8 +55,14 @@ pub(super) fn translate(
         return Err(Refusal::new("it boots a separate kernel image. Create a server whose disk has a boot loader"));
     }
     let flavor = translate_flavor(members)?;
-    disks::check_blank_disks(document, &flavor, options, findings)?;
-    let disks = disks::translate(document, members, &flavor, findings)?;
+    let pool = members.text("mainstay:root_pool")?;
+    // A shelved server has lost them already.
+    let is_in_pool = !pool.is_empty() && power != ImportedPower::Shelved;
+    let has_local_disks_as_volumes = is_in_pool && flavor.ephemeral_gib > 0 && !options.discards_ephemeral;
+    if !has_local_disks_as_volumes {
+        disks::check_blank_disks(document, &flavor, options, findings)?;
+    }
+    let disks = disks::translate(document, members, &flavor, options, findings)?;
     let lock_reason = members.text("locked_reason")?;
     let mut server = ImportedServer {
         id: members.parse("id")?,
@@ -66,6 +74,7 @@ pub(super) fn translate(
         public_key: members.text("mainstay:public_key")?.to_owned(),
         password: members.text("mainstay:password")?.to_owned(),
         root_disk,
+        has_local_disks_as_volumes,
         nics: members.list("mainstay:nics")?.iter().map(translate_nic).collect::<Result<_, _>>()?,
         attachments: disks.attachments.clone(),
         power,
@@ -87,7 +96,11 @@ pub(super) fn translate(
     report_differences(document, members, &server, findings);
     let mut items = Vec::new();
     if root_disk == RootDisk::Pool {
-        items.push(attach_pool_disk(&mut server, &disks, members.text("mainstay:root_pool")?));
+        items.push(attach_pool_disk(&mut server, &disks, pool));
+    }
+    if has_local_disks_as_volumes {
+        findings.translate(document, "its ephemeral and swap disks become volumes that are deleted with it");
+        items.extend(attach_local_disks(&mut server, &disks, pool));
     }
     items.push(Item::Server(Box::new(server)).into());
     Ok(items)
@@ -214,8 +227,37 @@ fn report_differences(document: &Document, members: &Members<'_>, server: &Impor
 
 /// Attaches the root disk in Nova's pool as a hidden volume, and returns the item of that volume.
 fn attach_pool_disk(server: &mut ImportedServer, disks: &ServerDisks, pool: &str) -> importer::Item {
-    let attachment = ImportedAttachment {
-        volume: volumes::import::server_disk_id(server.id.guest()),
+    server.attachments.insert(0, describe_attachment(volumes::import::server_disk_id(server.id.guest()), disks));
+    let image_bytes = disks.image_properties.get("virtual_size").and_then(|bytes| bytes.parse::<u64>().ok());
+    let gib = match server.flavor.disk_gib {
+        0 => image_bytes.unwrap_or(0).div_ceil(GIB).max(1),
+        gib => gib,
+    };
+    volume::root_disk(describe_pool_disk(server, gib, pool)).into()
+}
+
+/// Attaches the ephemeral and swap disks in Nova's pool where libvirt has them, after the root disk. Returns their volumes.
+fn attach_local_disks(server: &mut ImportedServer, disks: &ServerDisks, pool: &str) -> Vec<importer::Item> {
+    let sizes =
+        [(EPHEMERAL_SUFFIX, server.flavor.ephemeral_gib), ("_disk.swap", server.flavor.swap_mib.div_ceil(1024))];
+    let prefix = disks.root_device.trim_end_matches('a');
+    let is_free = |device: &String| disks.attachments.iter().all(|attachment| attachment.device != *device);
+    let devices = ('b'..='z').map(|letter| format!("{prefix}{letter}")).filter(is_free);
+    let start = server.attachments.iter().position(|attachment| attachment.is_root).map_or(0, |root| root + 1);
+    let mut items = Vec::new();
+    for ((position, (suffix, gib)), device) in (0..).zip(sizes).zip(devices).filter(|((_, (_, gib)), _)| *gib > 0) {
+        let id = volumes::import::local_disk_id(server.id.guest(), position);
+        let attachment = ImportedAttachment { device, is_root: false, ..describe_attachment(id, disks) };
+        server.attachments.insert(start + usize::from(position), attachment);
+        items.push(volume::local_disk(describe_pool_disk(server, gib, pool), id, suffix).into());
+    }
+    items
+}
+
+/// The attachment of a root disk in Nova's pool.
+fn describe_attachment(volume: VolumeId, disks: &ServerDisks) -> ImportedAttachment {
+    ImportedAttachment {
+        volume,
         id: None,
         since: None,
         device: disks.root_device.clone(),
@@ -224,14 +266,11 @@ fn attach_pool_disk(server: &mut ImportedServer, disks: &ServerDisks, pool: &str
         is_root: true,
         is_cdrom: false,
         delete_on_termination: true,
-    };
-    server.attachments.insert(0, attachment);
-    let image_bytes = disks.image_properties.get("virtual_size").and_then(|bytes| bytes.parse::<u64>().ok());
-    let gib = match server.flavor.disk_gib {
-        0 => image_bytes.unwrap_or(0).div_ceil(GIB).max(1),
-        gib => gib,
-    };
+    }
+}
+
+fn describe_pool_disk<'a>(server: &ImportedServer, gib: u64, pool: &'a str) -> volume::PoolDisk<'a> {
     let project = server.project.clone();
     let user = server.user.clone();
-    volume::root_disk(volume::RootDisk { server: server.id, project, user, gib, created: server.created, pool }).into()
+    volume::PoolDisk { server: server.id, project, user, gib, created: server.created, pool }
 }

@@ -155,6 +155,24 @@ fn staging_charges_once_and_above_the_quota() {
 }
 
 #[test]
+fn ephemeral_and_swap_disks_in_ceph_retain_their_devices() {
+    let fixture = Fixture::start();
+    let flavor = json!({ "original_name": "e", "vcpus": 1, "ram": 512, "disk": 1, "ephemeral": 2, "swap": 16, "extra_specs": {} });
+    fixture.create(build_server(json!({ "mainstay:root_pool": "vms", "flavor": flavor })));
+    let mut devices: Vec<String> = fixture.list::<volumes::Attachment>().into_iter().map(|it| it.device).collect();
+    devices.sort();
+    assert_eq!(devices, ["/dev/vda", "/dev/vdb", "/dev/vdc"]);
+}
+
+#[test]
+fn default_quotas_are_imported_where_they_differ() {
+    let fixture = Fixture::start();
+    let limits = json!({ "limits": { "cores": 77, "instances": 10, "gigabytes": -1 } });
+    fixture.create(build_document(ItemKind::DefaultQuota, json!({ "id": "compute" }), limits));
+    assert_eq!(json!(fixture.list::<placement::quota::Defaults>()[0].limits), json!({ "cores": 77, "gigabytes": -1 }));
+}
+
+#[test]
 fn staged_server_refuses_even_an_administrator() {
     let fixture = Fixture::start();
     fixture.create(build_server(json!({})));

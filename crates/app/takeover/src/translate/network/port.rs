@@ -7,7 +7,7 @@ use networks::{AllowedPair, FixedIp, Holder, Mac, Port, Trunk};
 
 use super::attributes::{AddressRange, Translation, is_up, parse_each, read_number};
 use crate::members::{Members, Refusal};
-use crate::neutron::PortRole;
+use crate::neutron::{IS_VIP, PortRole};
 
 /// The members that follow from others, or that describe the source's hosts.
 const DERIVED: [&str; 9] = [
@@ -63,6 +63,11 @@ pub(super) fn read_port(members: &Members<'_>, translation: &mut Translation<'_>
             )));
         }
     };
+    if members.flag(IS_VIP)? == Some(true) {
+        // Octavia's port only reserves the address. Here it carries the traffic, which the listeners filter.
+        let holder = Holder::Free { device_id: String::new(), device_owner: String::new() };
+        return Ok(Port { holder, admin_state_up: true, groups: Vec::new(), requested_node: String::new(), ..port });
+    }
     // With hardware offload, Open vSwitch does enforce them. They then stay, and the cell refuses the port.
     if port.is_direct && !port.groups.is_empty() && members.text("binding:vif_type")? != "ovs" {
         port.groups.clear();

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use identity::record::{ImportMark, Provenance};
 use keypairs::KeyPair;
-use placement::quota::{self, Limits};
+use networks::quota::DefaultQuota;
+use placement::quota::{self, Defaults, Limits};
 use servers::Flavor;
 use servers::accept::flavors;
 use store::{Reader, Record, Txn};
@@ -34,6 +35,10 @@ pub enum SharedRecord {
     KeyPair(KeyPair),
     /// The compute quotas of a project.
     Quota(Limits),
+    /// The default quotas of servers and volumes.
+    Defaults(Defaults),
+    /// Those of networks.
+    NetworkDefaults(DefaultQuota),
 }
 
 impl SharedItem {
@@ -42,12 +47,19 @@ impl SharedItem {
             SharedRecord::Flavor(flavor) => Key::new(ItemKind::Flavor, &flavor.id),
             SharedRecord::KeyPair(pair) => Key::new(ItemKind::KeyPair, format_args!("{}/{}", pair.user, pair.name)),
             SharedRecord::Quota(limits) => Key::new(ItemKind::ComputeQuota, &limits.project),
+            SharedRecord::Defaults(_) | SharedRecord::NetworkDefaults(_) => {
+                Key::new(ItemKind::DefaultQuota, self.name_defaults())
+            }
         }
+    }
+
+    fn name_defaults(&self) -> &'static str {
+        if matches!(self.record, SharedRecord::NetworkDefaults(_)) { "network" } else { "compute" }
     }
 
     pub(super) fn needs(&self) -> Vec<Key> {
         match &self.record {
-            SharedRecord::Flavor(_) => Vec::new(),
+            SharedRecord::Flavor(_) | SharedRecord::Defaults(_) | SharedRecord::NetworkDefaults(_) => Vec::new(),
             // If a foreign user has that id, it must not get the key.
             SharedRecord::KeyPair(pair) => vec![Key::new(ItemKind::User, &pair.user)],
             SharedRecord::Quota(limits) => vec![Key::new(ItemKind::Project, &limits.project)],
@@ -78,6 +90,24 @@ impl SharedItem {
             SharedRecord::Quota(limits) => {
                 follow_quota(reader, limits, &self.find_baseline(reader, &provenance.id)?.unwrap_or_default(), txn)?;
                 ImportMark::new(&provenance, limits)
+            }
+            SharedRecord::Defaults(wanted) => {
+                let baseline: Defaults = self.find_baseline(reader, &provenance.id)?.unwrap_or_default();
+                let (stored, revision) = quota::defaults(reader)?;
+                let merged = Defaults { limits: merge_map(&stored.limits, &baseline.limits, &wanted.limits) };
+                if merged != stored {
+                    txn.upsert(merged.key(), revision, merged.encode());
+                }
+                ImportMark::new(&provenance, wanted)
+            }
+            SharedRecord::NetworkDefaults(wanted) => {
+                let baseline: DefaultQuota = self.find_baseline(reader, &provenance.id)?.unwrap_or_default();
+                let (stored, revision) = DefaultQuota::read(reader)?;
+                let merged = DefaultQuota { limits: merge_map(&stored.limits, &baseline.limits, &wanted.limits) };
+                if merged != stored {
+                    txn.upsert(merged.key(), revision, merged.encode());
+                }
+                ImportMark::new(&provenance, wanted)
             }
         };
         Ok(mark.save(reader, txn)?)
@@ -129,12 +159,12 @@ fn merge_flavor(stored: &Flavor, baseline: &Flavor, wanted: &Flavor) -> Flavor {
 }
 
 /// The same for each entry of a map.
-fn merge_map<V: Clone + PartialEq>(
-    stored: &BTreeMap<String, V>,
-    baseline: &BTreeMap<String, V>,
-    wanted: &BTreeMap<String, V>,
-) -> BTreeMap<String, V> {
-    let choose = |key: &String| {
+fn merge_map<K: Clone + Ord, V: Clone + PartialEq>(
+    stored: &BTreeMap<K, V>,
+    baseline: &BTreeMap<K, V>,
+    wanted: &BTreeMap<K, V>,
+) -> BTreeMap<K, V> {
+    let choose = |key: &K| {
         let authority = if stored.get(key) == baseline.get(key) { wanted } else { stored };
         Some((key.clone(), authority.get(key)?.clone()))
     };
