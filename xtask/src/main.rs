@@ -19,6 +19,7 @@ mod integrity;
 mod isolation;
 mod on_debian;
 mod on_hardware;
+mod openstack_root;
 mod outages;
 mod package;
 mod packages;

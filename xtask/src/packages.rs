@@ -141,8 +141,10 @@ fn mask_rabbitmq() -> anyhow::Result<()> {
 /// Installs Ceph, and the servers that OpenStack needs.
 pub(crate) fn for_takeover() -> anyhow::Result<()> {
     mask_rabbitmq()?;
-    let others = ["ceph-mgr", "mariadb-client-core", "mariadb-server-core", "openssl", "rabbitmq-server"];
-    install(CEPH.iter().copied().chain(others).collect())
+    mask_services("slapd", &["slapd"])?;
+    let servers = ["ceph-mgr", "haproxy", "mariadb-server-core", "rabbitmq-server", "slapd"];
+    let clients = ["ethtool", "iputils-ping", "mariadb-client-core", "openssl"];
+    install(CEPH.iter().copied().chain(servers).chain(clients).collect())
 }
 
 /// Installs Ceph, and the packages for a project with a load balancer and a TPM.

@@ -27,15 +27,19 @@ pub(super) struct PartSuite {
 impl PartSuite {
     /// Runs the parts that `selection` names, or all.
     pub(super) fn run(&self, selection: &str) -> anyhow::Result<()> {
-        let findings = paths::target().join(self.name);
+        self.run_into(&paths::target().join(self.name), selection)
+    }
+
+    /// The same with the logs in `findings`.
+    pub(super) fn run_into(&self, findings: &Path, selection: &str) -> anyhow::Result<()> {
         if findings.exists() {
-            std::fs::remove_dir_all(&findings)?;
+            std::fs::remove_dir_all(findings)?;
         }
         let scripts = paths::root().join("xtask/src/test/client");
         let mut parts = isolation::in_pid_namespace(Path::new("unshare"));
         // Clients would send their requests for localhost to the caller's proxy.
         parts.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        parts.env("HOME", &findings).env("PYTHONPATH", &scripts).env("OVERLAYS", self.overlays.join(" "));
+        parts.env("HOME", findings).env("PYTHONPATH", &scripts).env("OVERLAYS", self.overlays.join(" "));
         parts.args(["--net", "sh", "-ec", MOUNT_SCRIPT, "sh"]);
         parts.arg(python::environment(self.pins)?.join("python")).arg("-uB");
         parts.arg(scripts.join(self.name).join("main.py"));

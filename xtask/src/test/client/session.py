@@ -18,7 +18,7 @@ def log_in(openrc: Variables) -> Response:
     else:
         domain = {"name": openrc["OS_USER_DOMAIN_NAME"]}
         user = {"name": openrc["OS_USERNAME"], "password": openrc["OS_PASSWORD"], "domain": domain}
-        scope = {"project": {"name": openrc["OS_PROJECT_NAME"], "domain": domain}}
+        scope = {"project": {"name": openrc["OS_PROJECT_NAME"], "domain": {"name": openrc["OS_PROJECT_DOMAIN_NAME"]}}}
         auth = {"identity": {"methods": ["password"], "password": {"user": user}}, "scope": scope}
     return request("POST", openrc["OS_AUTH_URL"] + "/auth/tokens", Path(openrc["OS_CACERT"]), body={"auth": auth})
 

@@ -48,30 +48,35 @@ class Lab(CellLab):
         return home | {"OS_CLIENT_CONFIG_FILE": str(self.dir / "clouds.yaml")}
 
     def create_project(self, configuration: str, **variables: str) -> Project:
-        """Builds a project with the part's name, and exports the hashes as the manual says."""
+        """Builds a project with the part's name."""
         project = Project(self.source, self.dir / self.dir.name)
         project.create(configuration, **variables)
-        [query] = read_blocks("reference/takeover.md", "Password hashes", "sql")
-        (self.dir / "hashes.tsv").write_text(run("mariadb", "keystone", stdin=query))
+        self.export_hashes()
         self.write_clouds_file(AUTH_URL)
         return project
 
-    def write_clouds_file(self, auth_url: str, **settings: object) -> None:
-        auth = {"auth_url": auth_url, "username": "admin", "password": PASSWORD, "project_name": "admin"}
+    def export_hashes(self) -> None:
+        [query] = read_blocks("reference/takeover.md", "Password hashes", "sql")
+        (self.dir / "hashes.tsv").write_text(run("mariadb", "keystone", stdin=query))
+
+    def write_clouds_file(self, auth_url: str, account: str = "admin", **settings: object) -> None:
+        auth = {"auth_url": auth_url, "username": account, "password": PASSWORD, "project_name": account}
         auth |= {"user_domain_name": "Default", "project_domain_name": "Default"}
         cloud = {"auth": auth, "cacert": str(self.certificates.ca), **settings}
         (self.dir / "clouds.yaml").write_text(json.dumps({"clouds": {"old": cloud}}))
 
-    def start_destination(self) -> None:
+    def start_destination(self, nodes: int = 1) -> None:
         self.cleanup.callback(discard_cell_images)
         # Guests outlive the daemons.
         self.cleanup.callback(attempt, self.binary, "down", "--home", self.dir / "cell")
-        self.cell = self.start_cell(driver="qemu")
+        self.cell = self.start_cell(nodes=nodes, driver="qemu")
         self.cell.mainstay("config", "set", "network.physnets", ",".join(map(":".join, BRIDGES.items())))
+        # The kernel may lack WireGuard.
+        self.cell.mainstay("config", "set", "network.encryption", "off")
         [script] = read_blocks("operator/storage.md", "Pools shared with OpenStack")
         self.run_script(f"cd /etc/ceph\n{script}", self.variables)
         admin = Session(self.cell.read_openrc())
-        wait_for("the node", lambda: [node["state"] for node in admin.get("compute/os-hypervisors")] == ["up"])
+        wait_for("the nodes", lambda: [node["state"] for node in admin.get("compute/os-hypervisors")] == ["up"] * nodes)
 
     def build_command(self, phase: str, *words: str) -> list[str]:
         command = [str(self.binary), "import", "openstack", phase, *words, "--source", "old"]
@@ -108,11 +113,11 @@ class Lab(CellLab):
             self.cell.mainstay("status")
         self.cell.mainstay("audit")
 
-    def assert_committed(self, project: Project) -> None:
+    def assert_committed(self, project: str) -> None:
         admin = Session(self.source.openrc)
         lists = [f"{path}/detail?all_tenants=1&" for path in ("compute/servers", "volumev3/volumes")]
         lists += [f"network/v2.0/{kind}?" for kind in ("ports", "networks", "routers", "floatingips")]
         for path in lists:
-            left = admin.get(f"{path}project_id={project.id}")
+            left = admin.get(f"{path}project_id={project}")
             assert not left, f"the source still has {left}"
         self.assert_healthy()

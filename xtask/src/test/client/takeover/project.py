@@ -17,7 +17,6 @@ class Project:
         self.source = source
         self.dir = directory
         self.name = directory.name
-        self.guest_user = "tiny"
         # The cell, while it has the project.
         self.cell: Cell | None = None
 
@@ -90,7 +89,7 @@ class Project:
         options += [
             f"UserKnownHostsFile={self.dir}/known_hosts",
             f"IdentityFile={self.dir}/key",
-            f"User={self.guest_user}",
+            "User=tiny",
         ]
         done = attempt("ssh", "-Fnone", *(f"-o{option}" for option in options), *target, "sudo sh -e", stdin=script)
         assert "IDENTIFICATION HAS CHANGED" not in done.stderr, "the guest took itself for a new instance"

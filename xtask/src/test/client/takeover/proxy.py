@@ -48,12 +48,12 @@ class Call:
         return Reply(response.status, body, headers)
 
 
-def start_proxy(lab: CellLab, answer: Callable[[Call], Reply | None]) -> None:
+def start_proxy(lab: CellLab, answer: Callable[[Call], Reply | None], services: list[Service] = SERVICES) -> None:
     """If `answer` returns nothing, the connection hangs until the client closes it."""
 
     class Handler(BaseHTTPRequestHandler):
         def relay(self) -> None:
-            [service] = [service for service in SERVICES if service.port == self.connection.getsockname()[1]]
+            [service] = [service for service in services if service.port == self.connection.getsockname()[1]]
             headers = {name.lower(): value for name, value in self.headers.items() if name.lower() != "host"}
             body = self.rfile.read(int(headers.get("content-length", 0)))
             reply = answer(Call(service, self.command, self.path, headers, body))
@@ -77,7 +77,7 @@ def start_proxy(lab: CellLab, answer: Callable[[Call], Reply | None]) -> None:
 
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(lab.certificates.certificate, lab.certificates.key)
-    for service in SERVICES:
+    for service in services:
         server = lab.cleanup.enter_context(ThreadingHTTPServer(("127.0.0.2", service.port), Handler))
         server.socket = tls.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
         server.socket.listen(128)

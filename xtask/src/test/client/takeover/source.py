@@ -62,6 +62,10 @@ SERVICES = [
 
 
 class Source:
+    """The newest release, from PyPI. Its hypervisor is a test driver, and its Neutron has no agents."""
+
+    services = SERVICES
+
     def __init__(self, lab: CellLab) -> None:
         self.lab = lab
         self.programs = lab.tools / "takeover"
@@ -89,8 +93,9 @@ class Source:
         self.start_backends()
         self.configure()
         with ThreadPoolExecutor(2) as threads:
-            list(threads.map(self.start_api, SERVICES))
+            list(threads.map(self.start_api, self.services))
         self.register_services()
+        self.start_network_agents()
         self.start_workers()
         self.create_shared_resources()
 
@@ -106,7 +111,7 @@ class Source:
         Path("/etc/my.cnf").write_text(f"[client]\nsocket = {self.socket}\n")
         Path("/etc/mysql/my.cnf").unlink(missing_ok=True)
         run("mariadb", "-e", "SET GLOBAL innodb_flush_log_at_trx_commit = 0, GLOBAL max_connections = 500")
-        for name in [*(service.name for service in SERVICES), "nova_api", "nova_cell0"]:
+        for name in [*(service.name for service in self.services), "nova_api", "nova_cell0"]:
             run("mariadb", "-e", f"CREATE OR REPLACE DATABASE {name} CHARACTER SET utf8")
 
     def configure(self) -> None:
@@ -147,14 +152,18 @@ class Source:
         admin = Session(self.openrc)
         project = admin.create("identity/projects", name="service")
         user = admin.create("identity/users", name="service", password=PASSWORD)
+        # Zed's bootstrap lacks it.
+        admin.attempt("POST", "identity/roles", {"role": {"name": "service"}})
         for role in admin.get("identity/roles"):
             if role["name"] in ("admin", "service"):
                 admin.call("PUT", f"identity/projects/{project}/users/{user}/roles/{role['id']}")
-        for service in SERVICES[1:]:
+        for service in self.services[1:]:
             owner = admin.create("identity/services", name=service.name, type=service.type)
             url = f"http://127.0.0.1:{service.port}{service.path}"
             for side in ("public", "internal"):
                 admin.create("identity/endpoints", service_id=owner, interface=side, url=url, region_id="RegionOne")
+
+    def start_network_agents(self) -> None:
         settings = json.dumps({"tunnel_types": ["vxlan"], "bridge_mappings": BRIDGES})
         agent = f"""INSERT INTO agents SET id = '{uuid.uuid4()}', agent_type = 'Open vSwitch agent', host = 'old-1',
             `binary` = 'neutron-openvswitch-agent', topic = 'N/A', configurations = '{settings}',

@@ -46,7 +46,7 @@ def check(lab: Lab) -> None:
     project.cell = lab.cell
     project.assert_mark(mark)
     lab.run_phase("commit", project.name, "--yes")
-    lab.assert_committed(project)
+    lab.assert_committed(project.id)
     project.reboot()
     project.assert_mark(mark)
     assert list_source_data() == before - {volume}, "temporary images or volumes are left in the source"

@@ -7,7 +7,7 @@ from processes import attempt
 STEPS = {
     "prepare": "read records images addresses",
     "cutover": "check freeze read stage lock stop fence disks verify activate enable",
-    "rollback": "check stop disks unfence start enable withdraw",
+    "rollback": "check stop disks unfence start verify enable withdraw",
     "commit": "check delete release",
 }
 
@@ -47,5 +47,5 @@ def check(lab: Lab) -> None:
 
     lab.cut_over(project)
     finish("commit", project.name, "--yes")
-    lab.assert_committed(project)
+    lab.assert_committed(project.id)
     assert_intact(mark)

@@ -190,7 +190,7 @@ def check(lab: Lab) -> None:
     walk.interfere_in_source()
     walk.run_section("Commit", "--yes")
     assert "commit" in walk.run_section("Resume")
-    lab.assert_committed(walk.project)
+    lab.assert_committed(walk.project.id)
     walk.measure_downtime("a stop and a start in the cell", walk.project.reboot)
     walk.project.assert_empty_plan()
     walk.use_committed_project()

@@ -79,7 +79,7 @@ def check(lab: Lab) -> None:
         project.assert_mark(mark)
         project.assert_empty_plan()
     lab.run_phase("commit", project.name, "--yes")
-    lab.assert_committed(project)
+    lab.assert_committed(project.id)
     print(json.dumps(faults.counts))
     assert faults.counts["too new"] == 0
     for fault in ("later pages", "expired", "throttled", "unavailable", "hung", "reply lost"):
