@@ -212,7 +212,8 @@ impl ServerBackupCase {
                 let is_running = |it: &Server| it.name == "it" && it.state.kind() == VmState::Active;
                 attached == 3 && disks::count_deleted(cell) == 3 && disks::all::<Server>(cell).iter().any(is_running)
             }
-            Self::AttachBackup => attached == 1,
+            // The backup has made the root disk an attachment too.
+            Self::AttachBackup => attached == 2,
             Self::RestoreWide => attached == 2 * WIDE_VOLUMES,
             Self::MoveDisks => attached == 1 && disks::all::<Server>(cell).iter().all(|it| it.content.is_in_pool),
             Self::DeleteDuringAdoption => attached == 0 && disks::all::<Server>(cell).is_empty(),

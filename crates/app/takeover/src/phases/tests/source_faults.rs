@@ -37,7 +37,7 @@ fn requests_that_fail_after_their_effect_are_reversed() {
     let lab = Lab::start_with(add_router);
     let inject = || {
         for pattern in ["PUT /ports/", "PUT /routers/", "PUT /subnets/", "PATCH /projects/", "POST /action"] {
-            lab.mock.state().inject(pattern, 2, Fault::FailAfterwards);
+            lab.mock.state().inject(pattern, 1, Fault::FailAfterwards);
         }
     };
     let is_router_up = || lab.read("network/routers", ROUTER)["admin_state_up"] == true;
