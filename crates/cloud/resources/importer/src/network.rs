@@ -266,6 +266,12 @@ async fn apply_to_resource(services: &Services, action: Action, item: &ResourceI
     }
     match action {
         Action::Create => create(services, item).await,
+        // Otherwise its servers would be separated when the downtime is over.
+        Action::Verify if matches!(item.blueprint, Blueprint::Network(Network { provider: None, .. })) => {
+            let cause =
+                services.view.read(|reader| nodes::underlay::find_missing_tunnel(reader, &services.settings)).await?;
+            cause.map_or(Ok(()), |cause| Err(ImportError::Conflict(cause)))
+        }
         Action::Verify | Action::Adopt | Action::ReturnDisks => Ok(()),
         Action::Activate => {
             let staged = [ImportState::Staged, ImportState::Releasing];

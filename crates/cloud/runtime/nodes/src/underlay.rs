@@ -58,8 +58,7 @@ pub fn has_overlay(reader: &Reader<'_>, settings: &Settings, name: &str) -> Resu
 
 /// The problems of connectivity between nodes and to physical networks. A node that is down is a problem of its own.
 pub fn problems(reader: &Reader<'_>, settings: &Settings, is_up: impl Fn(&str) -> bool) -> Vec<Problem> {
-    let nodes: Vec<Node> =
-        reader.all::<Node>().filter_map(Result::ok).map(|(node, _)| node).filter(|node| !node.is_retired()).collect();
+    let nodes = list_nodes(reader);
     let mut found = encryption(&nodes, settings);
     for node in &nodes {
         let name = &node.name;
@@ -81,6 +80,16 @@ pub fn problems(reader: &Reader<'_>, settings: &Settings, is_up: impl Fn(&str) -
         found.extend(settings.get_at(&keys::PHYSNETS, &config_scope(node)).all().filter_map(lacks));
     }
     found
+}
+
+/// Why servers on different nodes could not reach each other, if one lacks its encrypted tunnel.
+pub fn find_missing_tunnel(reader: &Reader<'_>, settings: &Settings) -> Option<String> {
+    let mut found = encryption(&list_nodes(reader), settings).into_iter();
+    found.find(|problem| problem.kind == ProblemKind::TunnelMissing).map(|problem| problem.message)
+}
+
+fn list_nodes(reader: &Reader<'_>) -> Vec<Node> {
+    reader.all::<Node>().filter_map(Result::ok).map(|(node, _)| node).filter(|node| !node.is_retired()).collect()
 }
 
 fn problem_of(node: &Node, kind: ProblemKind, text: String) -> Problem {
@@ -158,6 +167,26 @@ mod tests {
         assert_eq!(with(&[("network.encryption", "off")]), 1430);
         assert_eq!(with(&[("network.mtu", "9000")]), 8850);
         assert_eq!(with(&[("network.mtu", "9216"), ("network.encryption", "off")]), 9000);
+    }
+
+    #[test]
+    fn tunnel_is_missing_only_between_several_nodes() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), placement::indexes()).await.unwrap();
+            let settings = Settings::defaults();
+            let is_missing =
+                async || view.read(|reader| find_missing_tunnel(reader, &settings)).await.unwrap().is_some();
+            for name in ["n1", "n2"] {
+                assert!(!is_missing().await);
+                let facts = [(NO_KEY.to_owned(), "no module".to_owned())].into();
+                let request = SessionRequest { endpoint: "here:1".into(), facts, ..SessionRequest::default() };
+                assert_eq!(enrol(&world, &view, &settings, name, &request).await, Ok(Enrolment::Yes));
+            }
+            assert!(is_missing().await);
+            set(&settings, &[("network.encryption", "off")]);
+            assert!(!is_missing().await);
+        });
     }
 
     #[test]
