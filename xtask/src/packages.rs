@@ -165,7 +165,7 @@ pub(crate) fn for_directories() -> anyhow::Result<()> {
     mask_services("samba", &["nmbd", "samba-ad-dc", "smbd"])?;
     mask_services("slapd", &["slapd"])?;
     mask_services("winbind", &["winbind"])?;
-    install(["ldap-utils", "openssl", "samba-ad-dc", "samba-ad-provision", "slapd"].into())
+    install(["ldap-utils", "mariadb-server-core", "openssl", "samba-ad-dc", "samba-ad-provision", "slapd"].into())
 }
 
 /// Installs Maven, and with it Java, unless they are installed by other means.

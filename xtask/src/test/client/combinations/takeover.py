@@ -18,8 +18,8 @@ from kinds import to_path
 from lab import IDENTITY, PASSWORD, Json, Lab, User
 from turn import Step, Turn
 
-# The manual lists them as refused.
-REFUSED_KINDS = ["load balancer", "volume backup"]
+# A takeover leaves backups behind. Load balancers are in the suite `takeover`, which has Octavia.
+OMITTED_KINDS = ["load balancer", "volume backup"]
 HOP_HEADERS = {"connection", "content-length", "transfer-encoding", "host", "accept-encoding"}
 
 
@@ -63,7 +63,7 @@ def fill(source: Lab) -> dict[str, Json]:
     turn = Turn(source, Step("fill", 0, 0))
     attributes.fill(turn)
     for resource in turn.resources:
-        if resource["kind"] in REFUSED_KINDS:
+        if resource["kind"] in OMITTED_KINDS:
             moves.delete(turn, resource)
     turn.forget_resources()
     return {path: turn.user.call("GET", path) for path in map(to_path, turn.resources)}

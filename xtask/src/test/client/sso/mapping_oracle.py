@@ -130,10 +130,11 @@ class Oracle:
     def predict(self, result: Json) -> Login:
         """The login that follows from the result of Keystone's rule processor."""
         user = result["user"]
+        has_domain = bool(user.get("domain"))
         domain = self.ensure_domain(user.pop("domain", None))
         if user["type"] == "local":
-            # No local user has the id of a fixture.
-            if "id" in user or "name" not in user:
+            # No local user has the id of a fixture. A name with its domain takes precedence.
+            if ("id" in user and not has_domain) or "name" not in user:
                 return Login()
             self.local_users.append(self.create("user", name=user["name"], domain_id=domain))
             return Login(user["name"], self.local_users[-1])

@@ -41,7 +41,7 @@ def check(lab: Lab) -> None:
 
     mark = project.write_mark()
     killer.interrupt("verify", "cutover", project.name)
-    assert "cutover" in attempt(lab.binary, "status", env=lab.variables).stdout
+    assert "takeover-interrupted" in attempt(lab.binary, "status", env=lab.variables).stdout
     lab.roll_back(project)
     assert_intact(mark)
 
