@@ -173,10 +173,12 @@ async fn rehearse(world: &World, args: &Recover, dir: &Path) -> anyhow::Result<b
 
 /// The command that runs the helper without any way out. All its processes end with it.
 fn isolate(dir: &Path, destination: &Location) -> anyhow::Result<Command> {
-    // `/run` has the sockets of the host's services. The arguments are the destination, this program and the home.
+    // `/run` has the sockets of the host's services. A cgroup is named after its server, whose original may run on this machine.
+    // The arguments are the destination, this program and the home.
     let script = format!(
         "umount --all --lazy --types nfs,nfs4,cifs,smb3,ceph,glusterfs,fuse.ceph,fuse.sshfs,fuse.glusterfs
          mount -t tmpfs run /run
+         mount -t tmpfs -o ro hidden /sys/fs/cgroup
          if [ -d \"$1\" ]; then mount -t tmpfs -o ro hidden \"$1\"; fi
          ip link set lo up
          for number in $(seq 0 {}); do ip link add {BRIDGE_PREFIX}$number up type bridge; done
@@ -236,8 +238,6 @@ pub fn run_helper(dir: &Path) -> anyhow::Result<()> {
     });
     cell.kill()?;
     cell.wait()?;
-    // Cgroups outlive the namespaces.
-    Command::new(this_program::path()?).args(["down", "--home"]).arg(dir).stdout(Stdio::null()).status()?;
     write_private(&dir.join(RESULT_FILE), &serde_json::to_vec(&results?)?)
 }
 
