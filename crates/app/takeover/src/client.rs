@@ -211,14 +211,14 @@ impl Cell for RpcCell {
     }
 
     fn confirm(&self, run: &Run) -> Result<(), CellError> {
-        self.send(wire::ConfirmRunRequest { run: encode_run(run) }, Client::confirm_run).map(drop)
+        self.send(wire::ConfirmRunRequest { run: encode_run(run), is_heartbeat: false }, Client::confirm_run).map(drop)
     }
 
     fn send_heartbeat(&self, run: &Run) {
-        let request = wire::ConfirmRunRequest { run: encode_run(run) };
+        let request = wire::ConfirmRunRequest { run: encode_run(run), is_heartbeat: true };
         // A failure selects another process for the next one. The run's own calls notice a fence.
-        let _best_effort =
-            self.call_once(heartbeat::INTERVAL, async move |channel| Client::new(channel).confirm_run(request).await);
+        let _best_effort = self
+            .call_once(2 * heartbeat::INTERVAL, async move |channel| Client::new(channel).confirm_run(request).await);
     }
 
     fn save_documents(&self, run: &Run, set: &str, documents: &Inventory) -> Result<(), CellError> {

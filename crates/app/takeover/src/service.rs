@@ -18,7 +18,7 @@ use tonic::service::Routes;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::encoding::{EncodingError, MESSAGE_BYTES_MAX, decode_batch, decode_run, from_json, to_json};
-use crate::heartbeat::ReceivedHeartbeats;
+use crate::heartbeat::{self, ReceivedHeartbeats};
 
 /// The importer and the journal of one process.
 #[derive(Clone)]
@@ -132,9 +132,13 @@ impl TakeoverService for Takeover {
         &self,
         request: Request<wire::ConfirmRunRequest>,
     ) -> Result<Response<wire::ConfirmRunResponse>, Status> {
-        let run = decode_run(request.into_inner().run)?;
+        let request = request.into_inner();
+        let run = decode_run(request.run)?;
         self.journals.confirm(&run).await?;
         self.heartbeats.record(&run.journal, self.services.world.now());
+        if request.is_heartbeat {
+            self.heartbeats.hold(&run.journal, self.services.world.sleep(heartbeat::INTERVAL)).await;
+        }
         Ok(Response::new(wire::ConfirmRunResponse {}))
     }
 

@@ -253,9 +253,7 @@ impl Cell for Lab {
         self.reach()?.record(run, progress)
     }
 
-    fn send_heartbeat(&self, run: &Run) {
-        self.scratch.cell().send_heartbeat(run);
-    }
+    fn send_heartbeat(&self, _run: &Run) {}
 
     fn confirm(&self, run: &Run) -> Result<(), CellError> {
         self.reach()?.confirm(run)?;
