@@ -21,6 +21,7 @@ use crate::stdout;
 
 /// Ceph's advice, counting all replicas.
 const GROUPS_PER_OSD: usize = 100;
+const PEERING_TIMEOUT: Duration = Duration::from_secs(60);
 const COPY_POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A power of two, since other numbers give groups of two sizes.
@@ -186,7 +187,11 @@ pub(super) fn replace(
     }
     add_planned(&hosts, &plan)?;
     if old.is_up {
-        check_removal(&cluster::list_osds()?, &[old])?;
+        // The placement groups that move to the new disk serve nothing while they peer.
+        steps::wait_for("the pool to accept the new disk", PEERING_TIMEOUT, || {
+            let checked = check_removal(&cluster::list_osds()?, &[old]);
+            Ok(checked.map_err(|error| format!("{error:#}")).inspect_err(|_| steps::pause(POLL_INTERVAL)))
+        })?;
         remove_osds(&hosts, &[old])?;
     }
     hosts.refresh()?;

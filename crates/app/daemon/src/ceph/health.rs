@@ -132,6 +132,11 @@ pub fn assess(monitors: &MonitorStatus, status: &Status, osds: &[Osd]) -> Vec<(P
         Redundancy::Reduced => {
             problems.push((ProblemKind::StorageDegraded, format!("{state}. {}", describe_recovery(status, osds))))
         }
+        Redundancy::Unavailable if status.osdmap.num_up_osds == status.osdmap.num_osds => {
+            let text = "some data is not served, so servers wait, although all disks are up. After a change of the disks, \
+                        that ends within seconds. Otherwise check the network between the hosts, and `ceph health detail`";
+            problems.push((ProblemKind::StorageUnavailable, text.to_owned()))
+        }
         Redundancy::Unavailable => {
             problems.push((
                 ProblemKind::StorageUnavailable,
