@@ -30,6 +30,7 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
         .route("/console/account/password", post(change_password))
         .route("/console/account/expired-password", post(change_expired_password))
         .route("/console/account/second-factor", put(enrol_second_factor).delete(remove_second_factor))
+        .route("/console/account/recovery-codes", post(replace_recovery_codes))
 }
 
 #[derive(Deserialize)]
@@ -107,6 +108,7 @@ async fn show(State(console): State<Arc<Console>>, visitor: Visitor) -> Result<R
         "password_expires_at": expires.map(api::time::iso_micro),
         "has_second_factor": status.has_second_factor,
         "is_second_factor_required": status.is_second_factor_required,
+        "recovery_codes": status.recovery_codes,
     });
     if let Some(login) = &session.claims.federation {
         let request = ListProvidersRequest { name: login.provider.clone() };
@@ -169,6 +171,17 @@ async fn remove_second_factor(
     let session = console.identity.inspect(&visitor.token).await?;
     let token = Account::new(&console.identity, &session).remove_second_factor(&confirmation.password).await?;
     Ok(replace_cookie(&console, &token))
+}
+
+/// `POST /console/account/recovery-codes`
+async fn replace_recovery_codes(
+    State(console): State<Arc<Console>>,
+    visitor: Visitor,
+    Json(confirmation): Json<Confirmation>,
+) -> Result<Response, ConsoleError> {
+    let session = console.identity.inspect(&visitor.token).await?;
+    let codes = Account::new(&console.identity, &session).replace_recovery_codes(&confirmation.password).await?;
+    Ok(([(header::CACHE_CONTROL, "no-store")], Json(json!({ "codes": codes }))).into_response())
 }
 
 fn replace_cookie(console: &Console, token: &str) -> Response {

@@ -69,6 +69,7 @@ impl Cell {
             used_step: 0,
             last_use: Default::default(),
             is_enrolled: false,
+            recovery_codes: Vec::new(),
         };
         txn.create(credential.key(), credential.encode());
     }

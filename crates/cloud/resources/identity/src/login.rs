@@ -12,6 +12,7 @@ mod issue;
 pub(crate) mod lockout;
 mod operator;
 mod proofs;
+mod recovery_code;
 mod rehash;
 mod rules;
 mod signed;
@@ -24,6 +25,7 @@ use auth::UserId;
 use store::{DecideError, Record};
 use world::Wall;
 
+use self::recovery_code::RecoveryCode;
 use crate::commit::Decision;
 use crate::error::Error;
 use crate::record::{ApplicationCredential, RevokedToken, User, UserCredential};
@@ -119,14 +121,18 @@ impl Identity {
             return Err(LoginError::Refused("it presents no credentials"));
         }
         let mut proven: Option<Authentication> = None;
-        for proof in proofs {
+        // A recovery code needs the password, which a client may send after it, or in a receipt.
+        let is_recovery =
+            |proof: &&Proof| matches!(proof, Proof::Passcode(_, text) if RecoveryCode::parse(text).is_some());
+        for proof in proofs.iter().filter(|proof| !is_recovery(proof)).chain(proofs.iter().filter(is_recovery)) {
             let next = match proof {
                 Proof::Password(user, password) => self.by_password(user, password).await?,
                 Proof::Passcode(user, passcode) => {
                     // Only a directory knows the user of a name such as `CORP\Alice`, which the password has resolved.
                     let is_resolved = proofs.iter().any(|it| matches!(it, Proof::Password(same, _) if same == user));
                     let resolved = proven.as_ref().filter(|_| is_resolved).map(|it| Ref::Id(it.user.to_string()));
-                    self.by_passcode(resolved.as_ref().unwrap_or(user), passcode).await?
+                    let has_password = proven.as_ref().is_some_and(|it| it.methods.contains(&Method::Password));
+                    self.by_passcode(resolved.as_ref().unwrap_or(user), passcode, has_password).await?
                 }
                 Proof::Token(token) => self.by_token(token, requested).await?,
                 Proof::ApplicationCredential(credential, secret) => self.by_credential(credential, secret).await?,

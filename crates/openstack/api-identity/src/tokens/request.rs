@@ -63,7 +63,7 @@ api::body! {
 }
 
 api::body! {
-    /// A user, by id or by name and domain, with a passcode of six digits.
+    /// A user, by id or by name and domain, with a passcode of six digits. Beside a password, it may be a recovery code.
     pub(crate) struct UserWithPasscode {
         "id" => id: OrNull<AnyText>,
         "name" => name: OrNull<AnyText>,

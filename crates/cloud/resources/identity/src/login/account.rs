@@ -1,16 +1,18 @@
 //! A local user's changes to its own password and second factor.
 //!
-//! Each change requires the password, and revokes all of the user's tokens. The session that made it continues with a new
-//! token of the same scope and expiry.
+//! Each change requires the password. That of a password or a device revokes all of the user's tokens. The session that made it
+//! continues with a new token of the same scope and expiry.
 //!
 //! Enrolment does not edit the user's MFA rules, which belong to administrators. It marks the TOTP credential instead, so
 //! deleting that credential is a complete reset.
 
 use auth::UserId;
+use proto::release::Format;
 use secrets::Subject;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::Wall;
 
+use super::recovery_code::{self, RecoveryCode};
 use super::{Authentication, LoginError, Ref, ScopeRequest, rules};
 use crate::commit::{CHANGE_OPERATIONS_MAX, Decision, require};
 use crate::error::Error;
@@ -62,6 +64,8 @@ pub struct AccountStatus {
     pub has_second_factor: bool,
     /// Whether an administrator's MFA rules need one.
     pub is_second_factor_required: bool,
+    /// The number of unused recovery codes; `None`: the user has not enrolled a device.
+    pub recovery_codes: Option<usize>,
 }
 
 /// A TOTP device to enrol.
@@ -73,7 +77,7 @@ pub struct NewDevice<'a> {
     pub passcode: &'a str,
 }
 
-/// The account of a logged-in user. Each change returns the session's new token.
+/// The account of a logged-in user. A change that revokes tokens returns the session's new one.
 pub struct Account<'a> {
     identity: &'a Identity,
     session: &'a Claims,
@@ -92,10 +96,12 @@ impl<'a> Account<'a> {
         let read = self.identity.query(|reader| {
             let (user, _) = require::<User>(reader, "user", &self.session.user)?;
             let is_required = is_required_by_rules(&user);
+            let enrolled = find_enrolled(reader, &user.id)?;
             Ok(AccountStatus {
                 is_changeable: is_password_login && !user.is_external(),
                 has_second_factor: needs_passcode(reader, &user)?,
                 is_second_factor_required: is_required,
+                recovery_codes: enrolled.map(|(device, _)| device.recovery_codes.len()),
                 user,
             })
         });
@@ -148,6 +154,28 @@ impl<'a> Account<'a> {
         self.renew_session(Some(since), Vec::new()).await
     }
 
+    /// Replaces the recovery codes of the enrolled device, and returns the new ones. It revokes no token.
+    pub async fn replace_recovery_codes(&self, password: &str) -> Result<Vec<String>, AccountError> {
+        self.check_password(password).await?;
+        let codes: Vec<_> = (0..recovery_code::COUNT).map(|_| RecoveryCode::generate(&self.identity.world)).collect();
+        let stored = self.identity.change(|reader| {
+            if !store_format::mark::has_format(reader, Format::V5) {
+                return Err(Error::Refused(
+                    "Recovery codes are available when the cloud's upgrade is finished.".into(),
+                ));
+            }
+            self.read_current_user(reader)?;
+            let missing = || Error::Refused("Recovery codes need a second factor that you have added.".to_owned());
+            let (mut device, revision) = find_enrolled(reader, &self.session.user)?.ok_or_else(missing)?;
+            device.recovery_codes = codes.iter().map(|code| code.hash(&device.id)).collect();
+            let mut txn = Txn::new();
+            txn.replace(device.key(), revision, device.encode());
+            Decision::plain(txn, ())
+        });
+        stored.await?;
+        Ok(codes.iter().map(RecoveryCode::format).collect())
+    }
+
     async fn read_changeable_user(&self) -> Result<User, AccountError> {
         let status = self.read_status().await?;
         status.is_changeable.then_some(status.user).ok_or(AccountError::NotLocalLogin)
@@ -174,15 +202,20 @@ impl<'a> Account<'a> {
         Ok(UserCredential { used_step: used.last, unused_steps: used.gaps, is_enrolled: true, ..device })
     }
 
-    /// Adds the removal of the user's TOTP devices and the revocation of its tokens to `txn`. Returns the changed user.
-    fn remove_devices(&self, reader: &Reader<'_>, txn: &mut Txn) -> Result<User, Error> {
-        let (mut user, revision) = require::<User>(reader, "user", &self.session.user)?;
-        // The password was checked on an earlier state. A reset since then has ended the session.
+    /// The password was checked on an earlier state. This fails if a reset since then has ended the session.
+    fn read_current_user(&self, reader: &Reader<'_>) -> Result<(User, Revision), Error> {
+        let (user, revision) = require::<User>(reader, "user", &self.session.user)?;
         let is_revoked =
             self.session.issued.is_before(user.tokens_valid_from) || !generation::is_current(reader, self.session)?;
         if is_revoked || user.deleting {
             return Err(Error::Refused("Your account was changed meanwhile. Log in again.".to_owned()));
         }
+        Ok((user, revision))
+    }
+
+    /// Adds the removal of the user's TOTP devices and the revocation of its tokens to `txn`. Returns the changed user.
+    fn remove_devices(&self, reader: &Reader<'_>, txn: &mut Txn) -> Result<User, Error> {
+        let (mut user, revision) = self.read_current_user(reader)?;
         let devices = find_devices(reader, &user.id)?;
         if devices.len() > DEVICES_MAX {
             return Err(Error::Invalid(format!(
@@ -218,13 +251,13 @@ impl<'a> Account<'a> {
 /// The rule that an enrolled second factor adds to a password login, if `proven` does not satisfy it.
 pub(super) fn find_unmet_rule(reader: &Reader<'_>, proven: &Authentication) -> Result<Option<Rules>, DecodeError> {
     let lacks_passcode = proven.methods.contains(&Method::Password) && !proven.methods.contains(&Method::Totp);
-    let is_unmet = lacks_passcode && is_enrolled(reader, &proven.user)?;
+    let is_unmet = lacks_passcode && find_enrolled(reader, &proven.user)?.is_some();
     Ok(is_unmet.then(|| vec![rules::password_and_passcode()]))
 }
 
 /// Whether the password logins of `user` need a passcode.
 pub(super) fn needs_passcode(reader: &Reader<'_>, user: &User) -> Result<bool, DecodeError> {
-    Ok(is_required_by_rules(user) || is_enrolled(reader, &user.id)?)
+    Ok(is_required_by_rules(user) || find_enrolled(reader, &user.id)?.is_some())
 }
 
 fn is_required_by_rules(user: &User) -> bool {
@@ -232,8 +265,8 @@ fn is_required_by_rules(user: &User) -> bool {
     !allows(&[Method::Password]) && allows(&[Method::Password, Method::Totp])
 }
 
-fn is_enrolled(reader: &Reader<'_>, user: &UserId) -> Result<bool, DecodeError> {
-    Ok(find_devices(reader, user)?.iter().any(|(device, _)| device.is_enrolled))
+fn find_enrolled(reader: &Reader<'_>, user: &UserId) -> Result<Option<(UserCredential, Revision)>, DecodeError> {
+    Ok(find_devices(reader, user)?.into_iter().find(|(device, _)| device.is_enrolled))
 }
 
 fn find_devices(reader: &Reader<'_>, user: &UserId) -> Result<Vec<(UserCredential, Revision)>, DecodeError> {

@@ -8,6 +8,7 @@ use store::{Hookable, ReadError, Reader, Record, Txn};
 use world::Wall;
 
 use super::external::{self, Account};
+use super::recovery_code::RecoveryCode;
 use super::rules::RECEIPT_SPAN;
 use super::{Authentication, DomainRef, LoginError, Ref, ScopeRequest, find, rehash};
 use crate::commit::Decision;
@@ -46,11 +47,12 @@ impl Identity {
         Ok(Authentication::with_method(user.id, Method::Password, (now + self.token_span(), user.tokens_valid_from)))
     }
 
-    /// Each passcode is single-use, so an observer cannot replay it.
+    /// Each passcode is single-use, so an observer cannot replay it. If the login `has_password`, it may be a recovery code.
     pub(super) async fn by_passcode(
         &self,
         reference: &Ref<DomainRef>,
         passcode: &str,
+        has_password: bool,
     ) -> Result<Authentication, LoginError> {
         let Some(user) = self.view.read(|reader| find::user(reader, reference)).await?? else {
             // Take as long as for an existing user.
@@ -61,9 +63,12 @@ impl Identity {
         if !self.passcode_limiter.may_try(&user.id, now) {
             return Err(LoginError::Refused("there were too many wrong passcodes within half a minute"));
         }
-        let device = match totp::parse_code(passcode) {
-            Some(code) => self.use_passcode(&user, code).await?,
-            None => None,
+        let device = if let Some(code) = totp::parse_code(passcode) {
+            self.use_passcode(&user, code).await?
+        } else if let Some(code) = RecoveryCode::parse(passcode).filter(|_| has_password) {
+            Box::pin(self.use_recovery_code(&user, &code)).await?
+        } else {
+            None
         };
         if device.is_some() {
             self.passcode_limiter.refund(&user.id, now);

@@ -56,6 +56,8 @@ pub struct UserCredential {
     pub last_use: Bytes,
     /// Whether the user has enrolled it as a second factor ([`crate::login::account`]).
     pub is_enrolled: bool,
+    /// The hashes of its unused recovery codes.
+    pub recovery_codes: Vec<Bytes>,
 }
 
 impl UserCredential {
@@ -74,6 +76,7 @@ impl UserCredential {
             unused_steps: Vec::new(),
             last_use: Bytes::new(),
             is_enrolled: false,
+            recovery_codes: Vec::new(),
         }
     }
 
@@ -124,6 +127,7 @@ impl Record for UserCredential {
                 .collect(),
             last_use: self.last_use.clone(),
             is_enrolled: self.is_enrolled,
+            recovery_codes: self.recovery_codes.clone(),
         }
     }
     fn from_stored(stored: stored::UserCredential) -> Result<UserCredential, String> {
@@ -140,6 +144,7 @@ impl Record for UserCredential {
             unused_steps: stored.unused_steps.iter().map(|steps| steps.start..steps.end).collect(),
             last_use: stored.last_use,
             is_enrolled: stored.is_enrolled,
+            recovery_codes: stored.recovery_codes,
         })
     }
 }

@@ -47,6 +47,27 @@ async fn enrolled_factor_is_enforced_until_reset() {
 }
 
 #[tokio::test]
+async fn recovery_code_works_once_and_only_with_the_password() {
+    let cloud = cloud().await;
+    let (_, _, _, token) = cloud.member("member").await;
+    let token = cloud.enrol(&token, PASSWORD, NewDevice { secret: SECRET, passcode: &cloud.passcode() }).await.unwrap();
+    let session = cloud.identity.inspect(&token).await.unwrap();
+    let account = Account::new(&cloud.identity, &session);
+    assert_eq!(account.replace_recovery_codes("wrong").await, Err(AccountError::WrongPassword));
+    let replaced = account.replace_recovery_codes(PASSWORD).await.unwrap();
+    let codes = account.replace_recovery_codes(PASSWORD).await.unwrap();
+    let log_in = async |password: Option<&str>, code: &str| {
+        let mut proofs = vec![Proof::Passcode(named("anna"), code.to_owned())];
+        proofs.extend(password.map(|text| Proof::Password(named("anna"), text.to_owned())));
+        cloud.identity.login(&proofs, &ScopeRequest::Unscoped).await.is_ok()
+    };
+    assert!(!log_in(None, &codes[0]).await && !log_in(Some("wrong"), &codes[0]).await);
+    assert!(log_in(Some(PASSWORD), &codes[0]).await);
+    assert!(!log_in(Some(PASSWORD), &codes[0]).await && !log_in(Some(PASSWORD), &replaced[1]).await);
+    assert_eq!(account.read_status().await.unwrap().recovery_codes, Some(codes.len() - 1));
+}
+
+#[tokio::test]
 async fn enrolment_needs_password_passcode_and_live_session() {
     let cloud = cloud().await;
     let (user, _, _, token) = cloud.member("member").await;
