@@ -29,7 +29,7 @@ use futures_util::future::{OptionFuture, join5};
 use pki::Role;
 use proto::operator::v1 as wire;
 use store::{Record, Staleness};
-use telemetry::problems::{Problem, ProblemKind};
+use telemetry::problems::{Problem, ProblemKind, Severity};
 
 use crate::context::{Context, Detail, Operator};
 use crate::{content, forecast, operations, overload};
@@ -113,19 +113,8 @@ pub(crate) async fn of(context: &Context) -> wire::GetStatusResponse {
     let down_kinds = [ProblemKind::ServerLost, ProblemKind::ServerDown, ProblemKind::ServerCrashLoop];
     let servers_down = count(survey.problems.iter().filter(|problem| down_kinds.contains(&problem.kind)).count());
     let problems = abridge(survey.problems);
-    // Scripts of earlier releases wait for an empty list, and must not wait for a node that was stopped on purpose,
-    // for another QEMU, for a tenant or for a setting.
-    let unlisted = [
-        ProblemKind::NodeInMaintenance,
-        ProblemKind::VersionWorkaround,
-        ProblemKind::GuestQemuOutdated,
-        ProblemKind::GuestPanicked,
-        ProblemKind::AutoRestartOff,
-        ProblemKind::BinFull,
-        ProblemKind::BinPinned,
-        ProblemKind::DeletedProjectResources,
-    ];
-    let listed = problems.iter().filter(|problem| !unlisted.contains(&problem.kind));
+    // Scripts wait for an empty list, and must not wait for what needs no action.
+    let listed = problems.iter().filter(|problem| problem.kind.severity() != Severity::Notice);
     wire::GetStatusResponse {
         cell: context.cell.clone(),
         release: context.release.to_owned(),
@@ -225,7 +214,7 @@ async fn collect(context: &Context, detail: Detail) -> Findings {
     Findings { survey, processes, operations, stale, store }
 }
 
-fn rank(problem: &Problem) -> (telemetry::problems::Severity, ProblemKind, &str) {
+fn rank(problem: &Problem) -> (Severity, ProblemKind, &str) {
     (problem.kind.severity(), problem.kind, &problem.subject)
 }
 

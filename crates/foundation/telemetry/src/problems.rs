@@ -8,9 +8,11 @@
 mod certificate;
 mod fix;
 mod kind;
+mod notices;
 mod problem;
 
 pub use certificate::CertificatePurpose;
 pub use fix::Fix;
 pub use kind::{ProblemKind, Severity};
+pub use notices::{Notice, merge_notices};
 pub use problem::{AffectedServer, Impact, Problem, SERVERS_NAMED_MAX, printable};

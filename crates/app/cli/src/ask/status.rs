@@ -6,7 +6,7 @@ use std::time::Duration;
 use pki::Role;
 use proto::operator::v1 as wire;
 use serde_json::{Value, json};
-use telemetry::problems::{Severity, printable};
+use telemetry::problems::{Notice, Severity, merge_notices, printable};
 use world::Wall;
 
 use crate::client::{Connection, Process};
@@ -77,12 +77,10 @@ pub fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) ->
         status.bin.as_ref().map(describe_bin).unwrap_or_default(),
     );
     out.push_str(&as_of(status.as_of_us, now));
-    for problem in status.problems.iter().filter(|problem| !is_impact(problem)) {
-        let is_notice = problem.severity == Severity::Notice.name();
-        let prefix = if is_notice { "notice" } else { "trouble" }; // The prefix is kept for compatibility.
-        let _infallible = writeln!(out, "{prefix}: {} [{}]", printable(&problem.message), problem.kind);
+    for problem in status.problems.iter().filter(|problem| !is_impact(problem) && !is_notice(problem)) {
+        let _infallible = writeln!(out, "trouble: {} [{}]", printable(&problem.message), problem.kind); // The prefix is kept for compatibility.
     }
-    if !status.problems.is_empty() {
+    if !status.problems.iter().all(is_notice) {
         out.push('\n');
     }
     out += &capacity::describe_for_status(status.forecast.as_ref());
@@ -99,7 +97,19 @@ pub fn to_text(status: &wire::GetStatusResponse, now: Wall, colours: Colours) ->
             left => writeln!(out, "\nthe next certificate expires in {}: {purpose} of {holder}", span(left)),
         };
     }
-    out + &overload::tables(status, now)
+    out + &overload::tables(status, now) + &describe_notices(status)
+}
+
+/// They come last, since they need no action.
+fn describe_notices(status: &wire::GetStatusResponse) -> String {
+    let notices = status.problems.iter().filter(|problem| is_notice(problem)).cloned();
+    let notices: Vec<Notice> =
+        notices.map(|wire::Problem { kind, subject, message, .. }| Notice { kind, subject, message }).collect();
+    let mut lines = String::new();
+    for notice in merge_notices(&notices) {
+        let _infallible = writeln!(lines, "notice: {} [{}]", printable(&notice.message), notice.kind);
+    }
+    if lines.is_empty() { lines } else { format!("\n{lines}") }
 }
 
 fn describe_bin(bin: &wire::BinSummary) -> String {
@@ -112,8 +122,12 @@ fn describe_bin(bin: &wire::BinSummary) -> String {
     )
 }
 
+fn is_notice(problem: &wire::Problem) -> bool {
+    problem.severity == Severity::Notice.name()
+}
+
 fn is_impact(problem: &wire::Problem) -> bool {
-    !problem.cause.is_empty() && problem.severity != Severity::Notice.name()
+    !problem.cause.is_empty() && !is_notice(problem)
 }
 
 /// The tenants' resources that do not serve; empty if all do.
