@@ -12,8 +12,15 @@ use store::{Key, Reader, Record, merged};
 use crate::image::{Image, MemberStatus, Project, Visibility};
 
 pub(crate) const IN_ORDER: &str = "image in order";
+/// Finds the images of server backups by the id of their server. Any project can set these properties on its own images.
+pub const BACKUPS_BY_SERVER: &str = "backup image by server";
 const BY_AGE: &str = "@";
 const BY_NAME: &str = "=";
+
+pub(crate) fn find_backed_up_server(image: &Image) -> Option<&String> {
+    let is_backup = image.properties.get("image_type").is_some_and(|kind| kind == "backup");
+    image.properties.get("instance_uuid").filter(|_| is_backup)
+}
 
 /// A set of images that a list includes entirely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -41,6 +41,7 @@ pub fn indexes() -> Vec<Index> {
         Index::new(list::IN_ORDER, Image::TABLE, list::terms),
         Index::new(tasks::BY_TASK, Image::TABLE, tasks::terms),
         Index::derived(usage::BY_PROJECT, Image::TABLE, || Box::new(Usages::default())),
+        Index::of::<Image>(list::BACKUPS_BY_SERVER, |image, terms| terms.extend(list::find_backed_up_server(image))),
         tombstone::index(),
         page_conditions::index(),
         upload_totals::index(),

@@ -27,7 +27,7 @@ use auth::ProjectId;
 use coordinator::Workflow;
 use images::assembled::BLOCK_DEVICE_MAPPING;
 use images::deleted::Retention;
-use images::{ChangeError, Deletion, Image, ImageError, ImageId, ImageList, Part, SortOrder, Visibility, needed};
+use images::{ChangeError, Deletion, Image, ImageError, ImageId, needed};
 use recycle_bin::DeletionCause;
 use store::{DecodeError, Reader, Record, Revision, Txn};
 use world::World;
@@ -84,19 +84,9 @@ pub fn of_server(
     project: &ProjectId,
     server: ServerId,
 ) -> Result<Vec<(Image, Revision)>, DecodeError> {
-    let (owner, server) = (images::Project::new(project.as_str()), server.to_string());
-    let has = |image: &Image, name: &str, value: &str| image.properties.get(name).is_some_and(|it| it == value);
-    let mut found = Vec::new();
-    for hidden in [false, true] {
-        let parts = Visibility::ALL.iter().map(|visibility| Part::Owned(owner.clone(), *visibility)).collect();
-        let list = ImageList { parts, hidden, name: None };
-        for image in list.in_order(reader, SortOrder::default(), None) {
-            if image.content().is_some() && has(&image, "image_type", "backup") && has(&image, "instance_uuid", &server)
-            {
-                found.extend(reader.get::<Image>(&image.id)?);
-            }
-        }
-    }
+    let mut found: Vec<_> =
+        reader.by::<Image>(images::list::BACKUPS_BY_SERVER, &server.to_string()).collect::<Result<_, _>>()?;
+    found.retain(|(image, _)| image.content().is_some() && image.owner.as_str() == project.as_str());
     found.sort_by_key(|(image, _)| {
         std::cmp::Reverse(store_format::mark::creation_order(reader, &image.key(), image.created))
     });
