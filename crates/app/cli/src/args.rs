@@ -235,6 +235,9 @@ pub enum Command {
     /// Execute the plan of `host reboot`. The package's unit starts this.
     #[command(hide = true)]
     RebootHelper,
+    /// Answer a request of the console for a command that needs root. The package's socket starts this.
+    #[command(hide = true)]
+    TaskHelper,
     /// Copy the cell's changes to the destination of `backup setup`. The package's unit starts this.
     #[command(hide = true)]
     BackupHelper,

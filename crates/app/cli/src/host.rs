@@ -19,6 +19,7 @@ mod remove;
 mod settings;
 pub(super) mod setup;
 mod shared_files;
+pub(super) mod task;
 mod token;
 pub(super) mod units;
 pub(super) mod virtual_ip;

@@ -111,6 +111,7 @@ fn run_command() -> anyhow::Result<bool> {
         Command::BackupHelper => backup::sync::run_helper(),
         Command::RehearsalHelper { home } => recover::rehearsal::run_helper(&home),
         Command::RebootHelper => host::reboot::run_helper(),
+        Command::TaskHelper => host::task::run_helper(),
         Command::Image(args) => image::run(&args),
         Command::Import(args) => import::run(args),
         Command::Init(init) => init::run(&init),

@@ -18,6 +18,7 @@ pub mod etcd_voters;
 mod expiry;
 mod format;
 pub mod host_power;
+pub mod host_task;
 mod http_post;
 pub mod join;
 mod keys;

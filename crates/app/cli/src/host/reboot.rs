@@ -6,7 +6,7 @@
 mod run;
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail, ensure};
 use daemon::process::host_power::UPDATE_HOOK;
@@ -165,6 +165,25 @@ fn plan(args: &RebootArgs, output: Output) -> anyhow::Result<Option<Progress>> {
     let attempt = cluster.cell.run(async |connection| Ok(u64::from_le_bytes(connection.world().random())))?;
     let disabled_before = nodes.into_iter().filter(|node| !node.disabled.is_empty()).map(|node| node.name).collect();
     Ok(is_confirmed.then_some(Progress { attempt, hosts, disabled_before, ..Progress::default() }))
+}
+
+/// The reboots that this host has begun last.
+pub(super) struct RebootReport {
+    pub(super) lines: Vec<String>,
+    /// Whether they have succeeded; `None`: they are in progress.
+    pub(super) outcome: Option<bool>,
+}
+
+/// `None`: no reboots have run since `since`.
+pub(super) fn read_report(since: SystemTime) -> anyhow::Result<Option<RebootReport>> {
+    if let Some(progress) = Progress::read(RUNNING_FILE)? {
+        return Ok(Some(RebootReport { lines: progress.log, outcome: None }));
+    }
+    let is_recent = std::fs::metadata(FINISHED_FILE).and_then(|file| file.modified()).is_ok_and(|at| at >= since);
+    Ok(Progress::read(FINISHED_FILE)?.filter(|_| is_recent).map(|progress| RebootReport {
+        outcome: Some(progress.failure.is_none()),
+        lines: progress.log.into_iter().chain(progress.failure).collect(),
+    }))
 }
 
 fn follow(output: Output) -> anyhow::Result<()> {

@@ -118,6 +118,7 @@ impl Base {
         diagnostics.add(Arc::new(bundle::RecordingFiles(Arc::clone(&recorder))));
         let routes = routes.add_service(certificates.service()).add_service(diagnostics.service());
         let routes = routes.add_service(crate::process::host_power::service());
+        let routes = routes.add_service(crate::process::host_task::service());
         let routes = instance.iter().fold(routes, |routes, instance| routes.add_service(instance.service()));
         let server = Server::starting(&ring, &metrics, rpc::Limits::default(), routes.clone().prepare());
         server.calls().report_to(&report);
