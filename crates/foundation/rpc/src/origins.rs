@@ -13,13 +13,16 @@ use world::origin::{Actor, ActorType, OperatorAccess, Origin};
 
 /// The methods by which a process has another one commit an operator's change. They carry the operator's origin. Their callers
 /// can write audit log entries themselves, so the header gives them no new power.
-const FORWARDED: [&str; 6] = [
+const FORWARDED: [&str; 9] = [
+    "/mainstay.operator.v1.OperatorService/SetConfig",
     "/mainstay.operator.v1.RoleService/AddOperator",
     "/mainstay.operator.v1.RoleService/RemoveOperator",
     "/mainstay.identity.v1.TokenKeysService/Rotate",
     "/mainstay.maintenance.v1.MaintenanceService/Drain",
     "/mainstay.maintenance.v1.MaintenanceService/Undrain",
     "/mainstay.maintenance.v1.MaintenanceService/Fence",
+    "/mainstay.maintenance.v1.MaintenanceService/MoveDisks",
+    "/mainstay.undo.v1.UndoService/PurgeProject",
 ];
 /// `NAME;REQUEST_ID;ADDRESS;CREDENTIAL;ACTION`
 const HEADER: &str = "mainstay-operator";

@@ -14,7 +14,7 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, header};
 use crate::{Console, gate};
 
 /// The first segments of the pages' paths, as in `web/app/lib/sections.ts`. None may be the prefix of an API.
-const SECTIONS: [&str; 38] = [
+const SECTIONS: [&str; 40] = [
     "account",
     "audit",
     "backups",
@@ -22,6 +22,7 @@ const SECTIONS: [&str; 38] = [
     "cli-login",
     "control",
     "deleted",
+    "disks",
     "events",
     "failover",
     "flavors",
@@ -45,6 +46,7 @@ const SECTIONS: [&str; 38] = [
     "secrets",
     "security-groups",
     "servers",
+    "setup",
     "snapshots",
     "support",
     "throttling",

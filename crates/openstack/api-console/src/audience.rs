@@ -31,7 +31,7 @@ enum Ownership {
 const OF_VOLUME: Ownership = Ownership::OfParent(&[VolumeRecord::TABLE]);
 
 /// The tables, by name, that tenants are notified of in addition to those of servers.
-const TABLES: [(&str, Ownership); 31] = [
+const TABLES: [(&str, Ownership); 32] = [
     ("image", Ownership::Shared),
     ("flavor", Ownership::Shared),
     ("network", Ownership::Shared),
@@ -39,6 +39,7 @@ const TABLES: [(&str, Ownership); 31] = [
     ("volume type", Ownership::Shared),
     ("default quota", Ownership::Shared),
     ("default network quota", Ownership::Shared),
+    ("copy outside the site", Ownership::Shared),
     ("volume", Ownership::InField),
     ("port", Ownership::InField),
     ("router", Ownership::InField),

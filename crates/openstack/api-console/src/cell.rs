@@ -5,14 +5,19 @@
 
 mod audit_entries;
 pub(crate) mod bundle;
+mod disk_moves;
 mod download;
+mod host_tasks;
 mod limit;
 mod logins;
 mod nodes;
 mod operators;
+mod projects;
 mod schedules;
 mod scope;
 mod server_counts;
+mod setup;
+mod status;
 mod usage_report;
 
 use std::sync::Arc;
@@ -30,7 +35,7 @@ use proto::operator::v1::placements_service_client::PlacementsServiceClient;
 use proto::operator::v1::reach_service_client::ReachServiceClient;
 use proto::scheduler::v1::{Decision, SimulateResponse};
 use proto::upgrade::v1::upgrade_service_client::UpgradeServiceClient;
-use rpc::Channel;
+use rpc::{Channel, Target};
 use serde_json::{Value, json};
 use telemetry::Cx;
 use world::Mono;
@@ -61,7 +66,6 @@ macro_rules! passed_on {
 
 pub(crate) fn routes() -> Router<Arc<Console>> {
     Router::new()
-        .route("/status", get(passed_on!(OperatorServiceClient, get_status, wire::GetStatusRequest)))
         .route("/nodes", get(passed_on!(OperatorServiceClient, list_nodes, wire::ListNodesRequest)))
         .route("/operations", get(passed_on!(OperatorServiceClient, list_work, wire::ListWorkRequest)))
         .route("/operation", get(passed_on!(OperatorServiceClient, show_work, wire::ShowWorkRequest)))
@@ -77,6 +81,11 @@ pub(crate) fn routes() -> Router<Arc<Console>> {
         .route("/what-if", get(simulate))
         .route("/reach", get(reach))
         .route("/server-counts", get(server_counts::count))
+        .merge(status::routes())
+        .merge(setup::routes())
+        .merge(host_tasks::routes())
+        .merge(disk_moves::routes())
+        .merge(projects::routes())
         .merge(nodes::routes())
         .merge(logins::routes())
         .merge(operators::routes())
@@ -92,6 +101,19 @@ fn channel(console: &Console) -> Channel {
 
 fn channel_until(console: &Console, deadline: Mono) -> Channel {
     console.peers.channel(&console.coordinator, &Cx::root(&console.ring, None, deadline))
+}
+
+/// Runs a call that the role `api` may not make, with the rights that the gateway gives to commands. The caller has authorized it.
+async fn call_as_operator<T, E: Into<rpc::Error>, F: Future<Output = Result<T, E>> + Send>(
+    console: &Console,
+    target: &Target,
+    timeout: Duration,
+    call: impl FnOnce(Channel) -> F,
+) -> Result<T, rpc::Error> {
+    let peers = (console.operator_peers)()?;
+    let deadline = console.world.now() + timeout;
+    let channel = peers.channel(target, &Cx::root(&console.ring, None, deadline));
+    response_until(console, deadline, Box::pin(call(channel))).await
 }
 
 /// Awaits a call on a [`channel`], whose own deadline does not cover a response that stalls after its head.

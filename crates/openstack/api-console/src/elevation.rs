@@ -7,22 +7,20 @@ use std::sync::{Arc, LazyLock};
 
 use api::ElevatedCaller;
 use auth::{AccessRule, Caller, OperatorAccess, ProjectScope};
-use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
-use http::{StatusCode, header};
+use http::StatusCode;
 use identity::operators::Operators;
-use serde_json::Value;
 
 use crate::Console;
 use crate::error::ConsoleError;
+use crate::server_document::ServerDocument;
 use crate::visitor::Visitor;
 
 /// `admin` and the roles that it implies, sorted.
 const ADMIN_ROLES: [&str; 4] = ["admin", "manager", "member", "reader"];
 /// The path of the responses that need [`remove_user_data`].
 pub(crate) const SERVERS: &str = "/compute/v2.1/servers";
-const SERVERS_BYTES_MAX: usize = 128 << 20;
 
 /// The collections that a read-only operator lists and shows, by API. Other reads of an administrator return secrets, such as
 /// credentials, passwords of servers and the data of images.
@@ -114,16 +112,9 @@ pub(crate) async fn remove_user_data(response: Response) -> Result<Response, Con
     if response.status() != StatusCode::OK {
         return Ok(response);
     }
-    let (mut head, body) = response.into_parts();
-    let body = axum::body::to_bytes(body, SERVERS_BYTES_MAX).await.map_err(ConsoleError::unavailable)?;
-    let mut document: serde_json::Map<String, Value> =
-        serde_json::from_slice(&body).map_err(ConsoleError::unavailable)?;
-    for member in document.values_mut() {
-        let servers = if let Value::Array(servers) = member { &mut servers[..] } else { std::slice::from_mut(member) };
-        for server in servers.iter_mut().filter_map(Value::as_object_mut) {
-            server.remove("OS-EXT-SRV-ATTR:user_data");
-        }
+    let mut document = ServerDocument::read(response).await?;
+    for server in document.list_servers() {
+        server.remove("OS-EXT-SRV-ATTR:user_data");
     }
-    head.headers.remove(header::CONTENT_LENGTH);
-    Ok(Response::from_parts(head, Body::from(Value::Object(document).to_string())))
+    Ok(document.into_response())
 }

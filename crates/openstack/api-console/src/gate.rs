@@ -14,7 +14,7 @@ use tower::ServiceExt;
 
 use crate::error::ConsoleError;
 use crate::visitor::{FromPage, Visitor};
-use crate::{Console, elevation};
+use crate::{Console, elevation, server_facts};
 
 const PREFIX: &str = "/console/api";
 const TOKEN: &str = "x-auth-token";
@@ -65,6 +65,10 @@ pub(crate) async fn proxy(
         api_uri.ok_or_else(|| ConsoleError(StatusCode::NOT_FOUND, "No API has this path.".to_owned()))?;
     request.headers_mut().insert(TOKEN, token);
     let mut response = match visitor {
+        Ok(visitor) if server_facts::is_wanted(request.method(), request.uri()) => {
+            let response = call_for(&console, &visitor, request).await?;
+            server_facts::add(&console, visitor.operator.is_some(), response).await?
+        }
         Ok(visitor) => call_for(&console, &visitor, request).await?,
         // The API reports and logs an invalid token.
         Err(_) => call(&console, request).await,

@@ -27,6 +27,8 @@ mod load;
 mod manual;
 mod notification;
 mod relay;
+mod server_document;
+mod server_facts;
 mod session;
 mod sso;
 mod streams;

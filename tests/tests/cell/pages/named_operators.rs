@@ -129,20 +129,21 @@ fn walk_methods(cell: &Cell, person: &Person) {
 fn walk_console_routes(person: &Person) {
     let mut walked = 0;
     for route in list_console_routes() {
-        for method in ["GET", "POST"] {
+        for method in ["GET", "POST", "PUT"] {
             // No route that takes parameters acts on these.
             let status = person.tab.send(method, &format!("/console/cell/{route}?since=x"), &[], &Value::Null).status;
             let required = match method {
                 _ if status == 405 => continue,
                 "GET" if FOR_TENANTS.contains(&route.as_str()) => None,
-                "POST" if !READING_POSTS.contains(&route.as_str()) => Some(Full),
+                "GET" if route == "host-tasks" => Some(Full),
+                "POST" | "PUT" if !READING_POSTS.contains(&route.as_str()) => Some(Full),
                 _ => Some(ReadOnly),
             };
             assert_eq!([401, 403].contains(&status), person.access < required, "{:?} {method} {route}", person.access);
             walked += 1;
         }
     }
-    assert!(walked >= 35, "{walked}");
+    assert!(walked >= 45, "{walked}");
 }
 
 #[test]
@@ -165,6 +166,9 @@ fn every_method_and_route_needs_its_operator_role() {
     request["server"]["user_data"] = json!("c2VjcmV0");
     let server = admin.client.post("/compute/v2.1/servers", &request).text("/server/id");
     admin.client.reaches(&server, "ACTIVE");
+    let shown = viewer.tab.get(&format!("/console/api/compute/v2.1/servers/{server}")).is(200);
+    assert_eq!(shown.text("/server/mainstay:console/refusals/start"), "The server is active, and must be stopped.");
+    assert_eq!(shown.text("/server/mainstay:console/protection/improvement"), "schedule-backups");
     let image = admin.client.post("/image/v2/images", &json!({ "visibility": "private" })).text("/id");
     let api = |person: &Person, method: &str, path: &str| {
         person.tab.send(
