@@ -7,13 +7,13 @@ import { cli, operatorCli } from "./lib/format";
 import { withQuery } from "./lib/http";
 import { isLive } from "./lib/live";
 import { useFetch } from "./lib/load";
-import { MENU, mayOpen, pagePath, routes } from "./lib/sections";
+import { labelOf, MENU, type MenuEntry, mayOpen, menuEntryOf, pagePath, routes } from "./lib/sections";
 import { logIn, logOut, me, myProjects } from "./lib/session";
 import { useShared } from "./lib/shared";
 import { JobDialogs } from "./parts/dialog";
 import { notifyError } from "./parts/jobs";
 import { Notices } from "./parts/notices";
-import { Page, Redirect } from "./parts/page";
+import { Page, Redirect, Tabs } from "./parts/page";
 import { Badge, State } from "./parts/values";
 import "./routes";
 
@@ -138,24 +138,34 @@ addEventListener("keydown", (event) => {
   box.select();
 });
 
-function isInMenu(section: string): boolean {
-  // An operator's menu fills the window, and the name in the top bar opens the same page.
-  if (section === "account") return !me().operator;
-  return Boolean(pagePath(section) && (me().project || !section));
+/** The labels and paths of the entry's pages that the user may open. */
+const listPages = (entry: MenuEntry | undefined) =>
+  Object.entries(entry?.sections ?? {})
+    .filter(([section]) => pagePath(section) && (me().project || !section))
+    .map(([section, label]) => [label, `/${section}`]);
+
+/** The other pages of the current menu entry. */
+function RelatedPages({ section }: { section: string }) {
+  const pages = listPages(menuEntryOf(section));
+  return pages.length > 1 && <Tabs label="Related pages" tabs={pages} current={labelOf(section) ?? ""} />;
 }
 
-function Menu({ current, onChoice }: { current: string | undefined; onChoice: () => void }) {
-  const group = ([title, labels]: [string, Record<string, string>]) => {
-    const entries = Object.entries(labels).filter(([section]) => isInMenu(section));
+function Menu({ current, onChoice }: { current: MenuEntry | undefined; onChoice: () => void }) {
+  const group = ([title, all]: [string, MenuEntry[]]) => {
+    const entries = all.filter((entry) => listPages(entry).length);
     return (
       entries.length > 0 && (
         <div key={title}>
           {title && <small aria-hidden="true">{title}</small>}
           <ul aria-label={title || undefined}>
-            {entries.map(([section, label]) => (
-              <li key={section}>
-                <a href={`/${section}`} aria-current={section === current ? "page" : undefined} onClick={onChoice}>
-                  {label}
+            {entries.map((entry) => (
+              <li key={entry.label}>
+                <a
+                  href={listPages(entry)[0]?.[1]}
+                  aria-current={entry === current ? "page" : undefined}
+                  onClick={onChoice}
+                >
+                  {entry.label}
                 </a>
               </li>
             ))}
@@ -176,6 +186,7 @@ function Menu({ current, onChoice }: { current: string | undefined; onChoice: ()
 export function Frame() {
   const url = useShared(address);
   const [main, isFirst] = [useRef<HTMLElement>(null), useRef(true)];
+  const section = url.pathname.split("/")[1] ?? "";
   const [isMenuOpen, setMenuOpen] = useState(false);
   useEffect(() => {
     // As after a document load, a screen reader starts at the new page.
@@ -207,8 +218,9 @@ export function Frame() {
         </button>
         <Account />
       </header>
-      <Menu current={url.pathname.split("/")[1]} onChoice={() => setMenuOpen(false)} />
+      <Menu current={menuEntryOf(section)} onChoice={() => setMenuOpen(false)} />
       <main ref={main} tabIndex={-1}>
+        <RelatedPages section={section} />
         {pageAt(url.pathname)}
       </main>
       <JobDialogs />

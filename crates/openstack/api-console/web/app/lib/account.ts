@@ -28,6 +28,8 @@ export interface OwnAccount {
   password_expires_at: string | null;
   has_second_factor: boolean;
   is_second_factor_required: boolean;
+  /** The number of unused ones; `null`: the user has added no device. */
+  recovery_codes: number | null;
   provider?: LoginProvider | null;
 }
 

@@ -84,9 +84,10 @@ export const loadPlan = async (selection: Selection) =>
   (await post<{ plan: Plan }>(recycleBin("plans"), toBody(selection))).plan;
 
 /** Runs `plan` to its end. The cell refuses a plan that has changed. */
-export async function runUndo(selection: Selection, plan: Plan | undefined): Promise<Run> {
+export async function runUndo(selection: Selection, plan: Plan | undefined, report: (run: Run) => void): Promise<Run> {
   let { undo } = await post<{ undo: Run }>(recycleBin("undos"), toBody(selection, plan?.digest));
   while (undo.status === "running") {
+    report(undo);
     await pause(POLL_MS);
     ({ undo } = await get<{ undo: Run }>(recycleBin(`undos/${undo.id}`)));
   }

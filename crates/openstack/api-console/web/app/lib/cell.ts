@@ -12,6 +12,9 @@ export interface Status {
   works_failing: number;
   troubles: string[];
   problems: CellProblem[];
+  /** The problems that need no action, with equal ones merged. */
+  notices: { kind: string; message: string }[];
+  offsite_copy_us: number | null;
   servers_down: number;
   forecast: ForecastSummary | null;
   limited: LimitedClient[];

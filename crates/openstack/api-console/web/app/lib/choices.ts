@@ -56,6 +56,8 @@ export const images: Choices = async (search) => {
   return unique.slice(0, limit).map((it) => ({ id: it.id, name: (it.name || it.id) + suffix(it) }));
 };
 
+export const isoImages = of("image", { status: "active", disk_format: "iso" });
+
 export const networks: Choices = async (search) => {
   const listed = await get<{ networks: Network[] }>(network("networks", { limit: 1000 }));
   const sharedFirst = listed.networks

@@ -7,6 +7,7 @@ export const CSRF_HEADER = { "X-Mainstay-Console": "1" };
 const RETRY_DELAYS_MS = [100, 500, 1500, 3000];
 const RETRY_STATUSES = [502, 503, 504];
 const TIMEOUT_MS = 70_000;
+const POLL_MS_MAX = 1000;
 /** The microversions of the APIs other than compute. */
 const VERSIONS: Record<string, string> = { volume: "volume 3.60", "key-manager": "key-manager 1.1" };
 
@@ -77,6 +78,15 @@ export async function errorOf(response: Response): Promise<ApiError> {
 }
 
 export const pause = (ms: number) => new Promise((done) => setTimeout(done, ms));
+
+/** Repeats `probe` until it has a result. */
+export async function pollUntil<T>(probe: () => Promise<T | false | undefined>): Promise<T> {
+  for (let delay = 100; ; delay = Math.min(2 * delay, POLL_MS_MAX)) {
+    const result = await probe();
+    if (result) return result;
+    await pause(delay);
+  }
+}
 
 export async function send<T>(method: string, path: string, body?: unknown): Promise<T> {
   const isFile = body instanceof Blob;

@@ -1,5 +1,7 @@
 // The fields of OpenStack API responses that pages use.
 
+import type { ServerFacts } from "./server-facts";
+
 export interface NamedResource {
   id: string;
   name: string;
@@ -28,6 +30,8 @@ export interface Server extends NamedResource {
   "OS-EXT-STS:task_state": string | null;
   "OS-EXT-AZ:availability_zone": string;
   "OS-EXT-SRV-ATTR:host"?: string | null;
+  "os-extended-volumes:volumes_attached"?: { id: string }[];
+  "mainstay:console"?: ServerFacts;
   tags: string[];
   metadata: Record<string, string>;
 }
@@ -72,6 +76,8 @@ export interface Image extends NamedResource {
   image_type?: string;
   backup_type?: string;
   instance_uuid?: string;
+  /** The volumes of a server's backup or snapshot, as JSON. */
+  block_device_mapping?: string;
   os_glance_failed_import?: string;
   /** Only server backups have these read-only attributes. */
   os_glance_verified_at?: string;

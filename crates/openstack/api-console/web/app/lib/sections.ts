@@ -3,43 +3,64 @@
 import type { ComponentType } from "preact";
 import { isOperator } from "./session";
 
-/** Menu labels by group and first path segment. `src/assets.rs` lists the same segments. */
-export const MENU: Record<string, Record<string, string>> = {
-  "": { "": "Overview" },
-  Compute: { servers: "Servers", images: "Images", flavors: "Flavors" },
-  Storage: { volumes: "Volumes", snapshots: "Snapshots", backups: "Backups", pools: "Storage pools" },
-  Network: {
-    topology: "Topology",
-    networks: "Networks",
-    routers: "Routers",
-    "floating-ips": "Floating IPs",
-    "security-groups": "Security groups",
-    "load-balancers": "Load balancers",
+export interface MenuEntry {
+  label: string;
+  /** The labels of its pages by their first path segment. Several become tabs. `src/assets.rs` lists the same segments. */
+  sections: Record<string, string>;
+}
+
+const single = (section: string, label: string): MenuEntry => ({ label, sections: { [section]: label } });
+
+const OF_THE_CELL: MenuEntry[] = [
+  {
+    label: "Hosts",
+    sections: {
+      nodes: "Nodes",
+      control: "Control plane",
+      capacity: "Capacity",
+      failover: "Failover",
+      upgrade: "Upgrade",
+    },
   },
-  Project: {
-    project: "Quota and access",
-    secrets: "Secrets",
-    deleted: "Recently deleted",
-    audit: "Audit log",
-    events: "Events",
-    account: "Your account",
+  { label: "Storage", sections: { pools: "Storage pools", disks: "Disks" } },
+  {
+    label: "Operations",
+    sections: { operations: "Operations", history: "Task history", throttling: "Throttling", support: "Support" },
   },
-  Cell: {
-    nodes: "Nodes",
-    control: "Control plane",
-    capacity: "Capacity",
-    failover: "Failover",
-    operations: "Operations",
-    history: "Task history",
-    usage: "Usage",
-    upgrade: "Upgrade",
-    throttling: "Throttling",
-    support: "Support",
+  {
+    label: "Identity",
+    sections: { projects: "Projects", users: "Users", roles: "Roles", logins: "Logins", usage: "Usage" },
   },
-  Identity: { projects: "Projects", users: "Users", roles: "Roles", logins: "Logins" },
+  single("setup", "Set-up"),
+];
+
+/** The entries by the title of their group. */
+export const MENU: Record<string, MenuEntry[]> = {
+  "": [
+    single("", "Overview"),
+    single("servers", "Servers"),
+    { label: "Images", sections: { images: "Images", flavors: "Flavors" } },
+    { label: "Volumes", sections: { volumes: "Volumes", snapshots: "Snapshots" } },
+    single("backups", "Backups"),
+    {
+      label: "Networks",
+      sections: {
+        networks: "Networks",
+        topology: "Topology",
+        routers: "Routers",
+        "floating-ips": "Floating IPs",
+        "security-groups": "Security groups",
+      },
+    },
+    single("load-balancers", "Load balancers"),
+    { label: "Project", sections: { project: "Quota and access", secrets: "Secrets" } },
+    single("deleted", "Recently deleted"),
+    { label: "Activity", sections: { audit: "Audit log", events: "Events" } },
+  ],
+  Cell: OF_THE_CELL,
 };
 
-const FOR_OPERATORS = Object.keys({ ...MENU.Cell, ...MENU.Identity }).concat("flavors", "pools", "requests");
+const FOR_OPERATORS = OF_THE_CELL.flatMap((it) => Object.keys(it.sections)).concat("flavors", "requests");
 
 /** The second and third path segments. Both may be empty. */
 export interface RouteProps {
@@ -61,4 +82,9 @@ export const mayOpen = (section: string) => isOperator() || !FOR_OPERATORS.inclu
 export const pagePath = (section: string, id = "") =>
   routes.has(section) && mayOpen(section) ? `/${section}${id && `/${encodeURIComponent(id)}`}` : undefined;
 
-export const labelOf = (section: string) => Object.values(MENU).find((group) => group[section])?.[section];
+export const menuEntryOf = (section: string) =>
+  Object.values(MENU)
+    .flat()
+    .find((entry) => Object.hasOwn(entry.sections, section));
+
+export const labelOf = (section: string) => menuEntryOf(section)?.sections[section];

@@ -1,14 +1,14 @@
 // The user's own account: its password and its second factor.
 
 import { ACCOUNT, type OwnAccount, SOURCES, useAccount } from "../lib/account";
-import { capital, cli, dateTime, micros, nameList } from "../lib/format";
+import { capital, cli, count, dateTime, micros, nameList } from "../lib/format";
 import { post, send } from "../lib/http";
 import { me, replaceToken } from "../lib/session";
 import { type Job, JobButton } from "../parts/jobs";
 import { Facts, Page, Section, When } from "../parts/page";
 import { CURRENT_PASSWORD, NEW_PASSWORD } from "../parts/password-fields";
 import { State } from "../parts/values";
-import { enrolment } from "./account/enrolment";
+import { enrolment, NEW_RECOVERY_CODES } from "./account/enrolment";
 
 const PASSWORD_CHANGE: Job = {
   label: "Change password",
@@ -64,9 +64,11 @@ function LocalLogin({ account }: { account: OwnAccount }) {
           <p>
             With a second factor, each login with your password also needs a passcode from an authenticator app.{" "}
             {isRequired ? "An administrator requires it for your account." : "Application credentials need none."}
+            {account.recovery_codes !== null && ` You have ${count(account.recovery_codes, "unused recovery code")}.`}
           </p>
           <div class="actions start">
             <JobButton job={enrolment(hasFactor ? "Replace second factor" : "Add second factor")} />
+            <JobButton job={account.recovery_codes !== null && NEW_RECOVERY_CODES} />
             <JobButton job={hasFactor && !isRequired && FACTOR_REMOVAL} />
           </div>
         </Section>

@@ -1,46 +1,21 @@
 // The operator's overview of the cell.
 
 import { NODE_TOPICS, OPERATION_TOPICS, type Status } from "../lib/cell";
-import { bytes, capital, count, number } from "../lib/format";
+import { bytes, count, number } from "../lib/format";
 import { cell, post } from "../lib/http";
 import { useGet, usePolling } from "../lib/load";
-import { type Alert, Alerts, alertsOf, FEW, failure, useServersIn } from "../parts/alerts";
+import { FEW } from "../parts/alerts";
 import { type NodeLoad, useNodeLoads } from "../parts/graph";
 import { JobButton } from "../parts/jobs";
-import { Message } from "../parts/message";
 import { amountsOf, byUrgency, NO_NODES, nodeColumns, percent, sum, useNodes } from "../parts/nodes";
 import { Empty, Page, Section, Tile, When } from "../parts/page";
 import { Meters } from "../parts/quota";
 import { ServerCounts } from "../parts/server-counts";
 import { Table } from "../parts/table";
-import { Ago, type Tone } from "../parts/values";
+import { Ago } from "../parts/values";
+import { Answers } from "./cell-answers";
 import { ControlTiles } from "./control-plane";
 import { OPERATION_COLUMNS, useOperations } from "./operations";
-import { Outages } from "./outages";
-
-const PROBLEMS_MAX = 12;
-const TONES: Record<string, Tone> = { warning: "warn", notice: "idle" };
-
-const alert = (tone: Tone, text: string): Alert => [text, tone, <Message text={text} />];
-
-function alertsOfCell({ problems, troubles, last_audit, limited }: Status): Alert[] {
-  // The previous release reports only `troubles`.
-  const all = problems.length
-    ? problems.filter((it) => !it.cause).map((it) => alert(TONES[it.severity] ?? "bad", it.message))
-    : troubles.map((text) => alert("bad", text));
-  const throttled = new Set(limited.filter((it) => it.refused).map((it) => it.id)).size;
-  if (all.length > PROBLEMS_MAX)
-    all.splice(
-      PROBLEMS_MAX,
-      all.length,
-      alert("warn", `${number(all.length - PROBLEMS_MAX)} more: \`mainstay status\``),
-    );
-  for (const { about, text, next } of last_audit?.findings ?? [])
-    all.push(alert("bad", `Inconsistency: ${about}: ${text}. ${capital(next)}`));
-  if (throttled)
-    all.push(["", "warn", <a href="/throttling">Requests of {count(throttled, "client")} were refused by a limit.</a>]);
-  return all;
-}
 
 function Load({ loads }: { loads: NodeLoad[] }) {
   const total = (key: keyof NodeLoad) => sum(loads, (it) => it[key]);
@@ -58,15 +33,19 @@ function Load({ loads }: { loads: NodeLoad[] }) {
 }
 
 export function CellOverview() {
-  const status = useGet<Status>(cell("status"), [...NODE_TOPICS, ...OPERATION_TOPICS, "server"]);
-  const [nodes, loads, operations, failed] = [useNodes(), useNodeLoads(), useOperations(), useServersIn("ERROR")];
+  const status = useGet<Status>(cell("status"), [
+    ...NODE_TOPICS,
+    ...OPERATION_TOPICS,
+    "server",
+    "copy outside the site",
+  ]);
+  const nodes = useNodes();
+  const loads = useNodeLoads();
+  const operations = useOperations();
   const [it, running] = [status.value, operations.value?.works];
   const failing = running?.filter(({ failures }) => failures).length;
   const disabled = nodes.value?.nodes.filter((node) => node.disabled).length;
   const audit = it?.last_audit;
-  const outages = it?.problems.filter(({ cause }) => cause) ?? [];
-  const otherFailures = failed.value?.servers.filter(({ id }) => !outages.some(({ subject }) => subject === id));
-  const concerns = [...(it ? alertsOfCell(it) : []), ...alertsOf(otherFailures, "warn", failure)];
   usePolling(status, it ? it.troubles.join() + it.limited.map(({ refused }) => refused || "").join("") : "");
   const auditJob = {
     label: "Check consistency",
@@ -88,7 +67,7 @@ export function CellOverview() {
       }
       actions={<JobButton job={auditJob} />}
     >
-      <Outages problems={outages} />
+      <When loaded={status}>{(known) => <Answers status={known} />}</When>
       {it && (
         <div class="tiles">
           <Tile
@@ -103,11 +82,6 @@ export function CellOverview() {
             of {number(it.nodes)}
             {disabled ? `, ${number(disabled)} disabled` : ""}
           </Tile>
-          {it.forecast && it.forecast.servers > 0 && (
-            <Tile name="Failover" to="/failover" figure={number(it.forecast.recovered)}>
-              of {count(it.forecast.servers, "server")} would recover
-            </Tile>
-          )}
           <Tile name="Operations" to="/operations" figure={number(running?.length ?? it.works)}>
             {failing ? `${number(failing)} failing` : "running"}
           </Tile>
@@ -129,10 +103,6 @@ export function CellOverview() {
         </div>
       )}
       {it && <ControlTiles status={it} to="/control" />}
-      {/* "No alerts" would contradict the outages above. */}
-      {(concerns.length > 0 || !outages.length || status.error) && (
-        <Alerts concerns={concerns} from={[status, failed]} />
-      )}
       <div class="halves">
         <Section title="Allocation" actions={<a href="/capacity">Check capacity</a>}>
           <When loaded={nodes}>{(all) => <Meters amounts={amountsOf(all.nodes)} />}</When>

@@ -21,7 +21,7 @@ const PURPOSES: Record<string, string> = {
   etcd: "etcd member",
   nats: "NATS server",
 };
-const BACKUP_PROBLEMS = /^backup-(overdue|failed)$/;
+const BACKUP_PROBLEMS = /^(backup-(overdue|failed)|offsite-copy-late)$/;
 const OTHER_PROBLEMS = /etcd|^store|certificate/;
 
 const hasProblem = ({ problems }: Status, kinds: RegExp) => problems.some((it) => kinds.test(it.kind));
@@ -88,10 +88,12 @@ function BackupTile({ status, to }: TileProps) {
   // Only the host that took a backup knows of it, and the previous release does not report it.
   const isKnown = processes.every((it) => it.up && it.release === status.release);
   const isBad = hasProblem(status, BACKUP_PROBLEMS);
-  const figure = last ? <Ago at={last.last_backup_us} /> : isKnown ? "None" : "Unknown";
+  const at = Math.max(last?.last_backup_us ?? 0, status.offsite_copy_us ?? 0);
+  const figure = at ? <Ago at={at} /> : isKnown ? "None" : "Unknown";
+  const origin = at === status.offsite_copy_us ? "outside the site" : `by ${last?.identity}`;
   return (
     <Tile name="Last cell backup" to={to} figure={<span class={isBad ? "alarm" : ""}>{figure}</span>}>
-      {isBad ? "a backup has failed, or is overdue" : last ? `by ${last.identity}` : "no control host reports one"}
+      {isBad ? "a backup has failed, or is overdue" : at ? origin : "no control host reports one"}
     </Tile>
   );
 }

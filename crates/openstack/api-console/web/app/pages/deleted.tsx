@@ -28,7 +28,7 @@ const restoreSince = (project: string | undefined, since: string): Job => ({
   subject: `Deleted since ${dateTime(micros(since))}`,
 });
 
-const chooseTime = (project: string | undefined): Job => ({
+export const chooseTime = (project: string | undefined): Job => ({
   label: "Undo deletions",
   submit: "Show plan",
   fields: [

@@ -42,17 +42,18 @@ const startImport = (id: string, uri?: string) =>
 const formatImport = (name: string, uri?: string) =>
   cli("image import", { method: "web-download", uri: uri || "URL" }, name);
 
-export const importImage: Job = {
+export const importImage = (visibility?: "public"): Job => ({
   label: "Import from URL",
   submit: "Import",
   fields: [...SOURCE, { name: "name", label: "Name", optional: true, placeholder: "The file's name" }],
   command: (values) =>
-    `${cli("image create", { "disk-format": chooseFormat(values) }, chooseName(values))}\n${formatImport(chooseName(values), values.url)}`,
+    `${cli("image create", { "disk-format": chooseFormat(values), public: !!visibility }, chooseName(values))}\n${formatImport(chooseName(values), values.url)}`,
   async run(values) {
     const { id } = await createResource("image", {
       name: chooseName(values),
       disk_format: chooseFormat(values),
       container_format: "bare",
+      visibility,
     });
     await startImport(id, values.url).catch(async (error) => {
       // The import's error matters more than this one's.
@@ -63,7 +64,7 @@ export const importImage: Job = {
   },
   next: (id: string) => `/images/${id}`,
   done: "The image is being imported.",
-};
+});
 
 export const importAgain = ({ id }: Image): Job => ({
   label: "Import again",

@@ -1,66 +1,25 @@
 // Images: the list, an image's page, and uploads.
 
-import { bytes, capital, cli, gib, mib } from "../lib/format";
-import { image, remove, send } from "../lib/http";
-import { createResource } from "../lib/kinds";
+import { bytes, capital, gib, mib } from "../lib/format";
 import type { Image, Server } from "../lib/openstack";
 import type { RouteProps } from "../lib/sections";
 import { isOperator, me } from "../lib/session";
 import { isServerBackup } from "../lib/sizing";
 import { CREATED, nameColumn, projectColumn } from "../parts/columns";
 import { Detail, useResource } from "../parts/detail";
-import { failure } from "../parts/fixes";
-import { type Job, JobButton, type Offers } from "../parts/jobs";
+import { JobButton, type Offers } from "../parts/jobs";
 import { ListPage } from "../parts/list";
 import { Facts, Section } from "../parts/page";
 import { deletion, NAME, update } from "../parts/standard-jobs";
 import { Name, State } from "../parts/values";
 import { ImportFailure, importAgain, importImage } from "./image-import";
+import { uploadImage } from "./image-upload";
 import { commonFacts } from "./storage/parts";
 import { manifestFacts, manifestOf, needsOwner, restoreJobs, rollbackTarget } from "./storage/server-restore";
 import { DamageNote, isDamaged, lastVerified, STATUS_OR_DAMAGE, statusOrDamage } from "./storage/verification";
 import { newVolume } from "./storage/volume-jobs";
 
-/** Format, offset and magic number. */
-const MAGIC_NUMBERS = [
-  ["qcow2", 0, "QFI\xfb"],
-  ["vmdk", 0, "KDMV"],
-  ["vhdx", 0, "vhdxfile"],
-  ["iso", 0x8001, "CD001"],
-] as const;
-const COMPRESSED = ["\x1f\x8b", "\xfd7zXZ", "\x28\xb5\x2f\xfd", "BZh", "PK\x03\x04"];
 const VISIBILITIES = { private: "Private", shared: "Shared", community: "Community", public: "Public" };
-
-async function formatOf(file: File): Promise<string> {
-  const head = new Uint8Array(await file.slice(0, 0x8010).arrayBuffer());
-  const has = (at: number, mark: string) => [...mark].every((letter, more) => head[at + more] === letter.charCodeAt(0));
-  if (COMPRESSED.some((mark) => has(0, mark))) throw failure("This file is compressed. Unpack it first.");
-  return MAGIC_NUMBERS.find(([, at, mark]) => has(at, mark))?.[0] ?? "raw";
-}
-
-export const uploadImage: Job = {
-  label: "Upload image",
-  fields: [
-    NAME,
-    {
-      name: "file",
-      label: "File",
-      kind: "file",
-      hint: "A cloud image, such as qcow2 or raw. Keep this tab open until the upload completes.",
-    },
-  ],
-  command: ({ name }) => cli("image create", { "disk-format": "qcow2", file: "FILE" }, name),
-  async run({ name }, file) {
-    const disk_format = await formatOf(file as File);
-    const { id } = await createResource("image", { name, disk_format, container_format: "bare" });
-    await send("PUT", image(`images/${id}/file`), file).catch(async (error) => {
-      // The upload's error matters more than this one's.
-      await remove(image(`images/${id}`)).catch(() => {});
-      throw error;
-    });
-  },
-  done: "Image uploaded.",
-};
 
 const editing = (it: Image) =>
   update(
@@ -90,6 +49,7 @@ export function imageJobs(it: Image, server?: Server): Offers {
     : "New servers cannot use the image. Existing ones keep running.";
   return [
     ...(isBackup ? restoreJobs(it, server) : []),
+    isActive && it.disk_format === "iso" && { label: "Install", to: `/servers/install?image=${it.id}` },
     isActive && !isBackup && { label: "New server", to: `/servers/new?image=${it.id}` },
     isActive && !isBackup && newVolume(["image", it.id], needed),
     isOwn && it.os_glance_failed_import && importAgain(it),
@@ -104,8 +64,8 @@ const showStatus = (it: Image) => (it.os_glance_failed_import ? <State state="im
 export const Images = () => (
   <ListPage<Image>
     kind="image"
-    create={uploadImage}
-    actions={<JobButton job={importImage} />}
+    create={uploadImage()}
+    actions={<JobButton job={importImage()} />}
     jobs={(it) => imageJobs(it)}
     filters={[{ name: "visibility", label: "Visibility", options: VISIBILITIES }]}
     empty="There are no images yet. Import or upload a distribution's cloud image."

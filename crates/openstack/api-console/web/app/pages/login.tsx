@@ -10,7 +10,7 @@ import { type Field, Fields, type Values } from "../parts/fields";
 import { useSubmit } from "../parts/jobs";
 import { Message } from "../parts/message";
 import { Problem } from "../parts/page";
-import { CURRENT_PASSWORD, NEW_PASSWORD, PASSCODE } from "../parts/password-fields";
+import { CURRENT_PASSWORD, NEW_PASSWORD, PASSCODE_OR_RECOVERY_CODE } from "../parts/password-fields";
 
 type Step = "password" | "expired" | "passcode" | "credential";
 
@@ -25,7 +25,7 @@ const REFUSALS: Record<Step, string> = {
     "Login failed. Check the name, the password and the domain. If they are right, your account is disabled or locked.",
   expired: "The password was not changed: the old one is no longer valid. Go back, and log in again.",
   passcode:
-    "The passcode is wrong or was used already. Wait for the next one. If you have lost the device, ask an administrator.",
+    "The passcode is wrong or was used already. Wait for the next one. Without the device or a recovery code, ask an administrator.",
   credential: "Login failed. Check the ID and the secret.",
 };
 const PROMPTS: Partial<Record<Step, string>> = {
@@ -136,7 +136,7 @@ export function Login() {
       domainField,
     ],
     expired: NEW_PASSWORD,
-    passcode: [PASSCODE],
+    passcode: [PASSCODE_OR_RECOVERY_CODE],
     credential: [
       { name: "id", label: "Credential ID" },
       { name: "secret", label: "Secret", kind: "password" },

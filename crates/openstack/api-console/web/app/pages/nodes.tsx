@@ -1,10 +1,13 @@
 // The list of nodes.
 
 import { useNodeLoads } from "../parts/graph";
+import { HostTaskProgress } from "../parts/host-tasks";
+import { JobButton } from "../parts/jobs";
 import { LocalList } from "../parts/list";
 import { NO_NODES, nodeColumns, nodeStatus, useNodes } from "../parts/nodes";
 import { Page } from "../parts/page";
 import { stateWord } from "../parts/values";
+import { REBOOT_ALL } from "./host-jobs";
 import { nodeJobs } from "./node/jobs";
 
 export function Nodes() {
@@ -12,7 +15,8 @@ export function Nodes() {
   const rows = loaded.value?.nodes.map((node) => ({ ...node, state: nodeStatus(node) }));
   const states = ["up", "disabled", "drained", ...(rows ?? []).map((it) => it.state)];
   return (
-    <Page title="Nodes" command="mainstay node list">
+    <Page title="Nodes" command="mainstay node list" actions={<JobButton job={REBOOT_ALL} />}>
+      <HostTaskProgress commands={["host reboot"]} />
       <LocalList
         label="Nodes"
         noun="node"

@@ -3,7 +3,6 @@
 import type { CellProblem } from "../lib/cell";
 import { type Kind, linkTo, titleOf } from "../lib/kinds";
 import { Message } from "../parts/message";
-import { Section } from "../parts/page";
 import { Ago } from "../parts/values";
 
 const SHOWN_MAX = 12;
@@ -53,20 +52,16 @@ function Outage({ problem }: { problem: CellProblem }) {
   );
 }
 
-export function Outages({ problems }: { problems: CellProblem[] }) {
-  if (!problems.length) return null;
-  return (
-    <Section title="Tenants are affected">
-      <ul class="concerns">
-        {problems.slice(0, SHOWN_MAX).map((problem) => (
-          <Outage key={problem.kind + problem.subject} problem={problem} />
-        ))}
-        {problems.length > SHOWN_MAX && (
-          <li class="bad">
-            <Message text="More resources are affected: `mainstay status`" />
-          </li>
-        )}
-      </ul>
-    </Section>
-  );
-}
+/** Items of a list of concerns. */
+export const Outages = ({ problems }: { problems: CellProblem[] }) => (
+  <>
+    {problems.slice(0, SHOWN_MAX).map((problem) => (
+      <Outage key={problem.kind + problem.subject} problem={problem} />
+    ))}
+    {problems.length > SHOWN_MAX && (
+      <li class="bad">
+        <Message text="More resources are affected: `mainstay status`" />
+      </li>
+    )}
+  </>
+);

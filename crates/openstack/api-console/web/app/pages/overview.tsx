@@ -4,6 +4,8 @@ import { number } from "../lib/format";
 import { compute } from "../lib/http";
 import { useGet } from "../lib/load";
 import type { Server } from "../lib/openstack";
+import type { RouteProps } from "../lib/sections";
+import { FACT_TOPICS } from "../lib/server-facts";
 import { isOperator, mayChange } from "../lib/session";
 import { type Alert, Alerts, alertsOf, FEW, failure, useServersIn } from "../parts/alerts";
 import { JobButton } from "../parts/jobs";
@@ -12,11 +14,13 @@ import { Meters, useQuota } from "../parts/quota";
 import { ServerCounts } from "../parts/server-counts";
 import { Table } from "../parts/table";
 import { share } from "../parts/values";
-import { CellOverview } from "./cell-overview";
+import { lazily } from "../routes/lazily";
 import { jobsOf } from "./server/jobs";
-import { NEW_SERVER, serverColumns } from "./servers";
+import { INSTALL_SERVER, NEW_SERVER, serverColumns } from "./servers";
 
-export const Overview = () => (isOperator() ? <CellOverview /> : <ProjectOverview />);
+const CellOverview = lazily(() => import("./cell-overview"))("CellOverview");
+
+export const Overview = (props: RouteProps) => (isOperator() ? <CellOverview {...props} /> : <ProjectOverview />);
 
 const GettingStarted = () => (
   <Section title="Get started">
@@ -26,6 +30,7 @@ const GettingStarted = () => (
     </p>
     <div class="actions start">
       <JobButton job={{ ...NEW_SERVER, label: "Create your first server" }} look="primary" />
+      <JobButton job={INSTALL_SERVER} />
       <JobButton job={{ label: "Browse images", to: "/images" }} />
       <JobButton job={{ label: "Set up the CLI", to: "/project/credentials" }} />
     </div>
@@ -34,7 +39,11 @@ const GettingStarted = () => (
 
 function ProjectOverview() {
   const [failed, resized, quota] = [useServersIn("ERROR"), useServersIn("VERIFY_RESIZE"), useQuota()];
-  const newest = useGet<{ servers: Server[] }>(compute("servers/detail", { limit: FEW }), ["server", "floating IP"]);
+  const newest = useGet<{ servers: Server[] }>(compute("servers/detail", { limit: FEW }), [
+    "server",
+    "floating IP",
+    ...FACT_TOPICS,
+  ]);
   const isNew = mayChange() && newest.value?.servers.length === 0;
   const tight = Object.values(quota.value ?? {}).filter((amount) => share(amount) >= 0.9);
   const concerns = [

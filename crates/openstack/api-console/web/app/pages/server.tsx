@@ -1,10 +1,10 @@
 // One server.
 
-import { useQuery } from "../lib/address";
-import { cli, formatReason, nameList, size } from "../lib/format";
+import { cli, formatReason, nameList, operatorCli, size } from "../lib/format";
 import { withQuery } from "../lib/http";
 import { addressesOf, type Server } from "../lib/openstack";
 import type { RouteProps } from "../lib/sections";
+import { FACT_TOPICS } from "../lib/server-facts";
 import { isOperator, mayChange } from "../lib/session";
 import { Detail, useResource } from "../parts/detail";
 import { ServerGraphs } from "../parts/graph";
@@ -13,23 +13,20 @@ import { Message } from "../parts/message";
 import { Facts, Section } from "../parts/page";
 import { Ago, isHostUnreachable, Name, ServerState } from "../parts/values";
 import { Connect } from "./server/connect";
-import { Console, Log } from "./server/guest";
+import { Console, Log, useIsScreen } from "./server/guest";
 import { History } from "./server/history";
 import { isUnbuilt, jobsOf } from "./server/jobs";
 import { Labels } from "./server/labels";
 import { Networking } from "./server/networking";
+import { ProtectionSection } from "./server/protection";
+import { Snapshots } from "./server/snapshots";
 import { Volumes } from "./server/volumes";
 import { Placement } from "./server/why";
 import { ServerBackups } from "./storage/server-backups";
 
 export function ServerPage({ id, part }: RouteProps) {
-  const loaded = useResource<Server>("server", id, [
-    `server/${id}`,
-    "floating IP",
-    "liveness",
-    "attachment of a volume",
-  ]);
-  const [{ seat: consoleType }] = useQuery(); // compatibility: the URL parameter's name
+  const loaded = useResource<Server>("server", id, [`server/${id}`, "floating IP", "liveness", ...FACT_TOPICS]);
+  const isScreen = useIsScreen(loaded.value);
   const command = (words: string) => cli(words, {}, id);
   return (
     <Detail<Server>
@@ -42,7 +39,8 @@ export function ServerPage({ id, part }: RouteProps) {
       tabs={(server) => [
         ["", "Overview", <Overview key={id} server={server} />],
         ["networking", "Networking", <Networking key={id} server={server} />, command("port list --server")],
-        ["volumes", "Volumes", <Volumes key={id} server={server} />, command("server volume list")],
+        ["volumes", "Disks", <Volumes key={id} server={server} />, command("server volume list")],
+        ["snapshots", "Snapshots", <Snapshots key={id} server={server} />, operatorCli("server snapshots", {}, id)],
         [
           "backups",
           "Backups",
@@ -53,7 +51,7 @@ export function ServerPage({ id, part }: RouteProps) {
           "console",
           "Console",
           <Console key={id} server={server} />,
-          command(`console url show --${consoleType === "screen" ? "novnc" : "serial"}`),
+          command(`console url show --${isScreen ? "novnc" : "serial"}`),
         ],
         mayChange() && ["log", "Log", <Log key={id} id={id} />, command("console log show")],
         ["metadata", "Tags and metadata", <Labels key={id} server={server} />],
@@ -127,6 +125,7 @@ function Overview({ server }: { server: Server }) {
       {!isUnbuilt(server) && (
         <>
           <Connect server={server} />
+          <ProtectionSection server={server} />
           <ServerGraphs id={id} />
         </>
       )}

@@ -3,16 +3,20 @@
 import { useQuery } from "../lib/address";
 import { cli } from "../lib/format";
 import { addressesOf, type Server } from "../lib/openstack";
+import { FACT_TOPICS } from "../lib/server-facts";
 import { isOperator } from "../lib/session";
 import { nameColumn, projectColumn } from "../parts/columns";
+import { JobButton } from "../parts/jobs";
 import { ListPage } from "../parts/list";
 import type { Columns } from "../parts/table";
 import { Ago, Name, ServerState, stateWord } from "../parts/values";
 import { jobsOf } from "./server/jobs";
+import { ProtectionStep, ProtectionSummary } from "./server/protection";
 
 const STATES = ["ACTIVE", "BUILD", "SHUTOFF", "PAUSED", "SUSPENDED", "SHELVED_OFFLOADED", "VERIFY_RESIZE", "ERROR"];
 
 export const NEW_SERVER = { label: "New server", to: "/servers/new" };
+export const INSTALL_SERVER = { label: "Install from an ISO", to: "/servers/install" };
 
 /** The first floating and the first fixed address. */
 const addresses = (server: Server) =>
@@ -30,21 +34,23 @@ const addresses = (server: Server) =>
 export const serverColumns = (): Columns<Server> => [
   nameColumn("server", { sort: "display_name" }),
   { name: "Status", sort: "vm_state", cell: (server) => <ServerState server={server} /> },
+  { name: "Protection", kind: "wide", cell: (server) => <ProtectionSummary server={server} /> },
+  { name: "Next step", kind: "tools wider", cell: (server) => <ProtectionStep server={server} look="quiet" /> },
   { name: "Addresses", kind: "wide", cell: addresses },
   {
     name: "Flavor",
-    kind: "wider",
+    kind: "widest",
     sort: "instance_type_id",
     cell: (server) => <bdi>{server.flavor.original_name}</bdi>,
   },
   isOperator() && {
     name: "Node",
-    kind: "wide",
+    kind: "wider",
     sort: "host",
     cell: (it) => <Name kind="node" id={it["OS-EXT-SRV-ATTR:host"]} />,
   },
   projectColumn(),
-  { name: "Created", kind: "number wide", sort: "created_at", cell: (server) => <Ago at={server.created} /> },
+  { name: "Created", kind: "number wider", sort: "created_at", cell: (server) => <Ago at={server.created} /> },
 ];
 
 export function Servers() {
@@ -60,6 +66,8 @@ export function Servers() {
       ]}
       columns={serverColumns()}
       jobs={jobsOf}
+      topics={FACT_TOPICS}
+      actions={<JobButton job={INSTALL_SERVER} />}
       create={NEW_SERVER}
       empty="There are no servers yet."
     />

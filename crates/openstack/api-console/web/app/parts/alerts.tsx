@@ -40,6 +40,14 @@ export function alertsOf(servers: Server[] = [], tone: Tone, say: (server: Serve
 
 export const failure = (server: Server) => `has failed: ${formatReason(server.fault?.message ?? "unknown reason")}`;
 
+/** Items of a list of concerns. */
+export const AlertItems = ({ alerts }: { alerts: Alert[] }) =>
+  alerts.map(([key, tone, text]) => (
+    <li key={key} class={tone}>
+      {text}
+    </li>
+  ));
+
 export function Alerts({ concerns, from }: { concerns: Alert[]; from: LoadState<unknown>[] }) {
   const isKnown = from.every(({ value }) => value !== undefined);
   return (
@@ -47,11 +55,7 @@ export function Alerts({ concerns, from }: { concerns: Alert[]; from: LoadState<
       <Problem error={from.find(({ error }) => error)?.error} />
       {concerns.length > 0 && (
         <ul class="concerns">
-          {concerns.map(([key, tone, text]) => (
-            <li key={key} class={tone}>
-              {text}
-            </li>
-          ))}
+          <AlertItems alerts={concerns} />
         </ul>
       )}
       {!concerns.length &&

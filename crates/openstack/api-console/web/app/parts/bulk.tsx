@@ -9,7 +9,7 @@ import type { Values } from "./fields";
 import { failure } from "./fixes";
 import { attempt, begin, Explanation, isJob, type Job, type Offer } from "./jobs";
 
-export const isBulk = (offer: Offer): offer is Job => isJob(offer) && (offer.bulk ?? !offer.fields);
+export const isBulk = (offer: Offer): offer is Job => isJob(offer) && !offer.refusal && (offer.bulk ?? !offer.fields);
 
 interface Item {
   job: Job;

@@ -19,6 +19,10 @@ interface Control {
   label: string;
   /** It is offered to readers too. */
   anyRole?: boolean;
+  /** Its heading in a menu. */
+  group?: string;
+  /** Why it is not possible now. Its button then says that. */
+  refusal?: string | undefined;
 }
 
 /** A job with fields, a warning or a note opens a dialog first. */
@@ -163,6 +167,20 @@ interface JobButtonProps {
 export function JobButton({ job: offer, look = "", onDone }: JobButtonProps) {
   const [job] = offered([offer]);
   if (!job) return null;
+  if (job.refusal) {
+    const { label, refusal } = job;
+    return (
+      <button
+        type="button"
+        class={look === "quiet" ? "quiet refused" : "refused"}
+        aria-disabled="true"
+        title={refusal}
+        onClick={() => notify(`${label}: ${refusal}`)}
+      >
+        {label}
+      </button>
+    );
+  }
   if (!isJob(job)) {
     return (
       <a class={`button ${look}`} href={job.to}>
@@ -202,29 +220,44 @@ export function JobMenu({ jobs, subject, look }: { jobs: Offers; subject: string
     });
   };
   if (!all.length) return null;
+  const groups = [...Map.groupBy(all, (job) => job.group ?? "")];
   return (
     <>
       <button type="button" class={`more ${look ?? ""}`} popovertarget={id} onClick={position}>
         {look ? <span aria-hidden="true">···</span> : "More"}
         <span class="unseen"> actions for {subject}</span>
       </button>
-      <div id={id} ref={list} popover="auto" class="menu" onClickCapture={() => list.current?.hidePopover()}>
-        {wasOpened && all.map((job) => <JobButton key={job.label} job={job} />)}
+      <div
+        id={id}
+        ref={list}
+        popover="auto"
+        class={groups.length > 2 ? "menu grouped" : "menu"}
+        onClickCapture={() => list.current?.hidePopover()}
+      >
+        {wasOpened &&
+          groups.map(([title, members]) => (
+            <div key={title}>
+              {title && <small>{title}</small>}
+              {members.map((job) => (
+                <JobButton key={job.label} job={job} />
+              ))}
+            </div>
+          ))}
       </div>
     </>
   );
 }
 
-/** Up to three jobs as buttons. Of more, the first two, and a menu with the rest. */
+/** Up to three jobs as buttons. Of more, the first two that are possible, and a menu with the rest. */
 export function JobBar({ jobs, subject }: { jobs: Offers; subject: string }) {
   const all = offered(jobs);
-  const shown = all.length > 3 ? 2 : 3;
+  const shown = all.length > 3 ? all.filter((job) => !job.refusal).slice(0, 2) : all;
   return (
     <>
-      {all.slice(0, shown).map((job) => (
+      {shown.map((job) => (
         <JobButton key={job.label} job={job} />
       ))}
-      <JobMenu key="more" jobs={all.slice(shown)} subject={subject} />
+      <JobMenu key="more" jobs={all.filter((job) => !shown.includes(job))} subject={subject} />
     </>
   );
 }

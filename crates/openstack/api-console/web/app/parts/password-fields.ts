@@ -16,6 +16,15 @@ export const PASSCODE: Field = {
   validate: (text) => !/^(\s*\d){6}$/.test(text) && "A passcode has six digits.",
 };
 
+/** At a login, where the cell also accepts a recovery code. */
+export const PASSCODE_OR_RECOVERY_CODE: Field = {
+  ...PASSCODE,
+  hint: "If you have lost the device, enter one of your recovery codes.",
+  validate: (text) =>
+    !/^(\s*\d){6}$|^([\W_]*[a-z\d]){16}[\W_]*$/i.test(text) &&
+    "A passcode has six digits, and a recovery code 16 letters and digits.",
+};
+
 /** A new password and its confirmation. */
 export function withConfirmation(field: Field): Field[] {
   const secret = { kind: "password", autocomplete: "new-password" } as const;

@@ -22,11 +22,12 @@ import { failure } from "./fixes";
 import { begin, type Job } from "./jobs";
 import { Message } from "./message";
 import { notify } from "./notices";
+import { createProgress } from "./progress";
 import type { Tone } from "./values";
 
 const OFFERED_MS = 20_000;
 
-function Group({ title, tone, lines }: { title: string; tone: Tone; lines: VNode[] }) {
+export function Group({ title, tone, lines }: { title: string; tone: Tone; lines: VNode[] }) {
   if (!lines.length) return null;
   return (
     <div class="plan">
@@ -108,6 +109,9 @@ const showProblems = ({ restored, problems }: Run) => (
 export function restoreJob(requested: Selection, pending: string[] = []): Job {
   let selection = requested;
   const plan = new Shared<Plan | undefined>(undefined);
+  const progress = createProgress();
+  const report = ({ restored, total }: Run) =>
+    progress.report(`Restored ${number(restored)} of ${number(total)}`, restored / total || 0);
   const { project = me().project?.id, since, resources } = selection;
   async function adapt(): Promise<void> {
     const adapted = { ...requested, adapt: true };
@@ -129,11 +133,14 @@ export function restoreJob(requested: Selection, pending: string[] = []): Job {
       return {};
     },
     note: (
-      <PlanView shared={plan} adapt={() => void adapt().catch((error) => notify(asApiError(error).message, true))} />
+      <>
+        <PlanView shared={plan} adapt={() => void adapt().catch((error) => notify(asApiError(error).message, true))} />
+        {progress.view}
+      </>
     ),
     command: () => operatorCli("undo", { project, since, resource: resources, adapt: selection.adapt }),
     async run() {
-      const run = await runUndo(selection, plan.value).catch(planAgain);
+      const run = await progress.track(() => runUndo(selection, plan.value, report)).catch(planAgain);
       // A run reports only the items that it has attempted.
       const problems = run.problems.concat(plan.value?.items.filter((it) => it.status === "conflict") ?? []);
       return problems.length ? showProblems({ ...run, problems }) : notify(`Restored ${count(run.restored, "item")}.`);

@@ -2,6 +2,7 @@
 
 export { Capacity } from "../pages/capacity";
 export { ControlPlane } from "../pages/control-plane";
+export { Disks } from "../pages/disks";
 export { Failover } from "../pages/failover";
 export { NodePage } from "../pages/node";
 export { Nodes } from "../pages/nodes";

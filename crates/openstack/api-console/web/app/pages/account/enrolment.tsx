@@ -2,7 +2,7 @@
 
 import { encodeQR } from "qr";
 import { ACCOUNT } from "../../lib/account";
-import { put } from "../../lib/http";
+import { asApiError, post, put } from "../../lib/http";
 import { me, replaceToken } from "../../lib/session";
 import type { Job } from "../../parts/jobs";
 import { Copyable } from "../../parts/page";
@@ -36,6 +36,26 @@ function QrCode({ text }: { text: string }) {
   );
 }
 
+/** Replaces the recovery codes, and returns the only view of the new ones. */
+async function issueRecoveryCodes(password: string | undefined) {
+  const { codes } = await post<{ codes: string[] }>(`${ACCOUNT}/recovery-codes`, { password });
+  return (
+    <>
+      <p>Store these recovery codes away from the device. Each replaces one passcode. They are not shown again.</p>
+      <Copyable name="the recovery codes" text={codes.join("\n")} />
+    </>
+  );
+}
+
+export const NEW_RECOVERY_CODES: Job = {
+  label: "New recovery codes",
+  anyRole: true,
+  fields: [{ ...CURRENT_PASSWORD, hint: "Your earlier codes stop working." }],
+  command: () => "",
+  run: ({ password }) => issueRecoveryCodes(password),
+  done: "Recovery codes created.",
+};
+
 export const enrolment = (label: string): Job => ({
   label,
   anyRole: true,
@@ -50,7 +70,12 @@ export const enrolment = (label: string): Job => ({
   fields: [{ ...PASSCODE, hint: "The six digits that the app shows." }, CURRENT_PASSWORD],
   submit: "Confirm",
   command: () => "",
-  run: ({ secret, passcode, password }) =>
-    replaceToken(() => put(`${ACCOUNT}/second-factor`, { secret, passcode, password })),
+  async run({ secret, passcode, password }) {
+    await replaceToken(() => put(`${ACCOUNT}/second-factor`, { secret, passcode, password }));
+    // The device is enrolled in any case, so the dialog must not offer that again.
+    return issueRecoveryCodes(password).catch((error) => (
+      <p class="note warn">No recovery codes were created. {asApiError(error).message}</p>
+    ));
+  },
   done: "Second factor enrolled.",
 });

@@ -12,6 +12,7 @@ import { ListPage } from "../../parts/list";
 import { Facts, Section } from "../../parts/page";
 import { creation, NAME } from "../../parts/standard-jobs";
 import { Name } from "../../parts/values";
+import { chooseTime } from "../deleted";
 import { Usage } from "../usage";
 import { Assignments, assignmentsCommand, granting } from "./assignments";
 import {
@@ -29,6 +30,7 @@ import {
   textColumn,
   toggling,
 } from "./common";
+import { purgeProject } from "./project-purge";
 import { loadQuotas, Quotas } from "./quotas";
 
 type Project = Account & { parent_id: string };
@@ -47,7 +49,7 @@ const OWNED: Record<string, string> = {
 const AUTOMATIC = ["security_group", "security_group_rule", "key_pairs"];
 const listOf = (section: string, project: string) => withQuery(`/${section}`, { project });
 
-const newProject: Job = {
+export const newProject: Job = {
   ...creation(
     "project",
     [NAME, DESCRIPTION, DOMAIN],
@@ -72,6 +74,7 @@ function projectDeletion(project: Account): Job {
       if (!left.length) return job.run(values);
       throw failure(
         `The project still has resources (${left.map((it) => `${it.name}: ${it.used}`).join(", ")}). Delete them first.`,
+        { ...purgeProject(project.id), subject: project.name },
         ...left
           .filter(({ key }) => OWNED[key])
           .map(({ key, name }) => ({ label: name, to: listOf(OWNED[key] ?? "", project.id) })),
@@ -84,6 +87,8 @@ const jobs = (it: Account): Offers => [
   { ...granting("project", it.id), bulk: true },
   editing("project", it),
   toggling("project", it, "Its members lose access at once. Its servers keep running."),
+  !isOperatorAccount(it) && purgeProject(it.id),
+  !isOperatorAccount(it) && { ...chooseTime(it.id), label: "Restore" },
   !isOperatorAccount(it) && projectDeletion(it),
 ];
 

@@ -71,7 +71,7 @@ export const diskFields = (image: ImageFacts, flavor: Flavor | undefined): Field
 ];
 
 /** The attributes of the create request that describe the disks. */
-export function describeDisks({ image, boot, disks, retain }: Values, facts: ImageFacts) {
+export function describeDisks({ image, boot, disks, retain, drivers }: Values, facts: ImageFacts) {
   const blank = { source_type: "blank", destination_type: "volume" };
   // An installer stays the server's image, and installs onto an empty boot disk.
   const isCopied = boot && facts.disk_format !== "iso";
@@ -87,6 +87,7 @@ export function describeDisks({ image, boot, disks, retain }: Values, facts: Ima
     volume_size,
     delete_on_termination: retain === "none",
   }));
-  const mappings = root ? [root, ...further] : further;
+  const cd = { ...blank, source_type: "image", uuid: drivers, device_type: "cdrom", delete_on_termination: true };
+  const mappings = [...(root ? [root] : []), ...further, ...(drivers ? [cd] : [])];
   return { imageRef: isCopied ? undefined : image, block_device_mapping_v2: mappings.length ? mappings : undefined };
 }

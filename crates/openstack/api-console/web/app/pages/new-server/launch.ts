@@ -22,6 +22,7 @@ import { addressesOf, type Network, type Server } from "../../lib/openstack";
 import { me } from "../../lib/session";
 import { type ImageFacts, imageFacts } from "../../lib/sizing";
 import { failure } from "../../parts/fixes";
+import { notify } from "../../parts/notices";
 import { describeDisks } from "./disks";
 import { ensureServerGroup, NEW_GROUPS } from "./server-group";
 
@@ -60,6 +61,7 @@ async function ensureServers(name: string, count: number, request: { server: obj
   const found = existing.filter((it) => it.tags.includes(tag));
   if (existing[0] && found.length !== count)
     throw failure(`A server named ${existing[0].name} exists. Choose another name.`, showServer(existing[0].id));
+  if (existing[0]) notify(`${name} exists already, with these settings.`);
   return step<Server[]>(count > 1 ? "Servers" : "Server", existing[0] && found, async () => {
     const server = { ...request.server, tags: [tag], min_count: count, max_count: count };
     if (count < 2) {

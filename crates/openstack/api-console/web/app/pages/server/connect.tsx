@@ -4,13 +4,14 @@ import { admitsSsh, externalNetworks } from "../../lib/connectivity";
 import { getResource } from "../../lib/kinds";
 import { useFetch } from "../../lib/load";
 import { addressesOf, type Server } from "../../lib/openstack";
+import { factsOf } from "../../lib/server-facts";
 import { type ImageFacts, imageFacts, loginUser } from "../../lib/sizing";
 import { JobButton, type Offers, offeredFor } from "../../parts/jobs";
 import { Copyable, Problem, Section } from "../../parts/page";
+import { volumeIds } from "./disk-jobs";
 import { rebuild } from "./jobs";
 import { addFloatingIp, allowSsh, attachInterface } from "./network-jobs";
 import { useNetworking } from "./networking";
-import { volumeIds } from "./volumes";
 
 async function bootImage(server: Server): Promise<ImageFacts> {
   if (server.image) return imageFacts(server.image.id);
@@ -20,7 +21,24 @@ async function bootImage(server: Server): Promise<ImageFacts> {
   return volumes.find((it) => it.volume_image_metadata)?.volume_image_metadata ?? {};
 }
 
-export function Connect({ server }: { server: Server }) {
+/** An installed system has users of its own, and takes no SSH key from the cloud. */
+const ThroughScreen = ({ server }: { server: Server }) => (
+  <Section
+    title="Connect"
+    actions={<JobButton job={{ label: "Open the screen", to: `/servers/${server.id}/console` }} />}
+  >
+    <p>Log in as a user of the installed system. For access over the network, open its ports under Networking.</p>
+  </Section>
+);
+
+export const Connect = ({ server }: { server: Server }) =>
+  factsOf(server).prefers_screen && !server.key_name ? (
+    <ThroughScreen server={server} />
+  ) : (
+    <ThroughSsh server={server} />
+  );
+
+function ThroughSsh({ server }: { server: Server }) {
   const image = useFetch(server.image ? server.image.id : `${volumeIds(server)}`, [], () => bootImage(server));
   const external = useFetch("", ["network"], externalNetworks).value;
   const networking = useNetworking(server);

@@ -5,6 +5,7 @@ import { here, useQuery } from "../../lib/address";
 import { type ApiError, asApiError, compute, post } from "../../lib/http";
 import { useFetch } from "../../lib/load";
 import type { Server } from "../../lib/openstack";
+import { factsOf } from "../../lib/server-facts";
 import { Empty, Problem, Section, When } from "../../parts/page";
 
 const LINES = 1000;
@@ -43,9 +44,14 @@ export function Log({ id }: { id: string }) {
   );
 }
 
+/** Whether the console shows the screen, rather than the serial port. */
+export function useIsScreen(server: Server | undefined): boolean {
+  const [{ seat: chosen }] = useQuery(); // compatibility: the URL parameter's name
+  return chosen ? chosen === "screen" : Boolean(server && factsOf(server).prefers_screen);
+}
+
 export function Console({ server }: { server: Server }) {
-  const [{ seat: consoleType }] = useQuery(); // compatibility: the URL parameter's name
-  const isScreen = consoleType === "screen";
+  const isScreen = useIsScreen(server);
   const [attempt, setAttempt] = useState(0);
   const [state, setState] = useState<{ query?: string; error?: ApiError }>({});
   const runs = ["ACTIVE", "PAUSED", "RESCUE", "VERIFY_RESIZE", "REBOOT", "MIGRATING"].includes(server.status);
@@ -65,7 +71,7 @@ export function Console({ server }: { server: Server }) {
       isWanted = false;
     };
   }, [server.id, isScreen, attempt, runs]);
-  const otherConsole = here({ seat: isScreen ? "" : "screen" }); // compatibility
+  const otherConsole = here({ seat: isScreen ? "serial" : "screen" }); // compatibility
   const title = isScreen ? "VNC console" : "Serial console";
   const actions = (
     <>
@@ -80,7 +86,13 @@ export function Console({ server }: { server: Server }) {
   return (
     <Section title={title} actions={actions}>
       <Problem error={state.error} />
-      {!runs && <Empty>The server is not running. Start it to use its console.</Empty>}
+      {!runs && (
+        <Empty>
+          {server.status === "BUILD"
+            ? "The console opens when the server starts."
+            : "The server is not running. Start it to use its console."}
+        </Empty>
+      )}
       {state.query && (
         <iframe key={state.query} title={`${title} of ${server.name}`} src={`/console${state.query}&within=page`} />
       )}

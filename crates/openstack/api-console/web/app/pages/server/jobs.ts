@@ -1,57 +1,97 @@
-// The actions available for a server in its current state.
+// The actions on a server. The cell's state table decides which of them are possible.
 
 import * as choices from "../../lib/choices";
 import { type Address, find, interfacesOf } from "../../lib/connectivity";
 import { cli } from "../../lib/format";
-import { post, remove } from "../../lib/http";
+import { remove } from "../../lib/http";
 import { apiPath } from "../../lib/kinds";
 import { addressesOf, type Flavor, type Server } from "../../lib/openstack";
+import { type ActionName, refusalOf, refusalOfLock } from "../../lib/server-facts";
 import { isOperator } from "../../lib/session";
 import { flavorsThat, imageFacts, imageGib, recommendedRam, smallestFlavor } from "../../lib/sizing";
 import type { Job, Offers } from "../../parts/jobs";
 import { deletion, renaming } from "../../parts/standard-jobs";
 import { scheduleJob } from "../storage/schedule-jobs";
-import { act, addFloatingIp, isIn } from "./network-jobs";
+import { fetchFiles, newBackup } from "./backup-jobs";
+import { addDisk, attachVolume, changeCd } from "./disk-jobs";
+import { moveDisks } from "./disk-moves";
+import { act, addFloatingIp } from "./network-jobs";
+import { clone, takeSnapshot } from "./snapshot-jobs";
 
-/** Label, allowed states, request body, result and warning. */
-const PLAIN: [string, string, object, string, string?][] = [
-  ["Confirm resize", "VERIFY_RESIZE", { confirmResize: null }, "keeps its new size"],
-  [
-    "Revert resize",
-    "VERIFY_RESIZE",
-    { revertResize: null },
-    "is reverting to its old size",
-    "The server restarts with its old size.",
-  ],
-  ["Start", "SHUTOFF", { "os-start": null }, "is starting"],
-  ["Stop", "ACTIVE", { "os-stop": null }, "is stopping", "The server shuts down. It retains its disks and addresses."],
-  ["Unpause", "PAUSED", { unpause: null }, "is resuming"],
-  ["Resume", "SUSPENDED", { resume: null }, "is resuming"],
-  ["Unshelve", "SHELVED_OFFLOADED", { unshelve: null }, "is being unshelved"],
-  ["Unrescue", "RESCUE", { unrescue: null }, "is booting from its own disk"],
-  ["Reboot", "ACTIVE", { reboot: { type: "SOFT" } }, "is rebooting", "The server shuts down and starts again."],
-  [
-    "Hard reboot",
-    "ACTIVE PAUSED ERROR",
-    { reboot: { type: "HARD" } },
-    "is rebooting",
-    "The server restarts without shutting down. Unsaved data is lost.",
-  ],
-  ["Pause", "ACTIVE", { pause: null }, "is pausing", "The server does not respond until it is unpaused."],
-  [
-    "Suspend",
-    "ACTIVE",
-    { suspend: null },
-    "is being suspended",
-    "The server's memory is saved, and it stops until it is resumed.",
-  ],
-  [
-    "Shelve",
-    "ACTIVE SHUTOFF",
-    { shelve: null },
-    "is being shelved",
-    "The server shuts down and leaves its host. Unshelving needs free capacity.",
-  ],
+interface PowerAction {
+  label: string;
+  action: ActionName;
+  request: object;
+  /** Completes the notification after the server's name. */
+  result: string;
+  warning?: string;
+}
+
+/** Each ends one state, and is offered only in that. */
+const RESUMING: PowerAction[] = [
+  {
+    label: "Confirm resize",
+    action: "confirm a resize",
+    request: { confirmResize: null },
+    result: "keeps its new size",
+  },
+  {
+    label: "Revert resize",
+    action: "revert a resize",
+    request: { revertResize: null },
+    result: "is reverting to its old size",
+    warning: "The server restarts with its old size.",
+  },
+  { label: "Start", action: "start", request: { "os-start": null }, result: "is starting" },
+  { label: "Unpause", action: "unpause", request: { unpause: null }, result: "is resuming" },
+  { label: "Resume", action: "resume", request: { resume: null }, result: "is resuming" },
+  { label: "Unshelve", action: "unshelve", request: { unshelve: null }, result: "is being unshelved" },
+  { label: "Unrescue", action: "unrescue", request: { unrescue: null }, result: "is booting from its own disk" },
+];
+
+const INTERRUPTING: PowerAction[] = [
+  {
+    label: "Stop",
+    action: "stop",
+    request: { "os-stop": null },
+    result: "is stopping",
+    warning: "The server shuts down. It retains its disks and addresses.",
+  },
+  {
+    label: "Reboot",
+    action: "reboot",
+    request: { reboot: { type: "SOFT" } },
+    result: "is rebooting",
+    warning: "The server shuts down and starts again.",
+  },
+  {
+    label: "Hard reboot",
+    action: "hard reboot",
+    request: { reboot: { type: "HARD" } },
+    result: "is rebooting",
+    warning: "The server restarts without shutting down. Unsaved data is lost.",
+  },
+  {
+    label: "Pause",
+    action: "pause",
+    request: { pause: null },
+    result: "is pausing",
+    warning: "The server does not respond until it is unpaused.",
+  },
+  {
+    label: "Suspend",
+    action: "suspend",
+    request: { suspend: null },
+    result: "is being suspended",
+    warning: "The server's memory is saved, and it stops until it is resumed.",
+  },
+  {
+    label: "Shelve",
+    action: "shelve",
+    request: { shelve: null },
+    result: "is being shelved",
+    warning: "The server shuts down and leaves its host. Unshelving needs free capacity.",
+  },
 ];
 
 /** A server whose creation failed has no host, and can only be deleted. */
@@ -66,8 +106,9 @@ async function resizeRules({ image, flavor: old }: Server) {
   return { accepts, ram: Math.max(old.ram, recommendedRam(facts)) };
 }
 
-const resize = (server: Server): Job => ({
+export const resize = (server: Server): Job => ({
   label: "Resize",
+  refusal: refusalOf(server, "resize"),
   fields: [
     {
       name: "flavor",
@@ -87,9 +128,9 @@ const resize = (server: Server): Job => ({
 });
 
 export const rebuild = (server: Server): Job | false =>
-  isIn(server, "ACTIVE", "SHUTOFF", "ERROR") &&
   !isUnbuilt(server) && {
     label: "Rebuild",
+    refusal: refusalOf(server, "rebuild, roll back"),
     warning: "All data on the server's boot disk is replaced by the image. Addresses and other volumes stay.",
     confirm: true,
     fields: [
@@ -102,22 +143,9 @@ export const rebuild = (server: Server): Job | false =>
     done: `${server.name} is being rebuilt.`,
   };
 
-export const attachVolume = (server: Server): Job | false =>
-  isIn(server, "ACTIVE", "SHUTOFF", "PAUSED") && {
-    label: "Attach volume",
-    fields: [{ name: "volume", label: "Volume", choices: choices.freeVolumesOf(server.tenant_id) }],
-    command: ({ volume }) => cli("server add volume", {}, server.id, volume),
-    run: ({ volume }) =>
-      post(`${apiPath("server", server.id)}/os-volume_attachments`, { volumeAttachment: { volumeId: volume } }),
-    done: "The volume is being attached.",
-  };
-
 export function deleteServer(server: Server): Job {
-  const job = deletion(
-    "server",
-    server,
-    "The server and its local disk are deleted, and so are volumes that were set to be deleted with it.",
-  );
+  const warning = "The server and its local disk are deleted, and so are volumes that were set to be deleted with it.";
+  const job = { ...deletion("server", server, warning), refusal: refusalOf(server, "delete") };
   const floating = addressesOf(server)
     .filter((it) => it.isFloating)
     .map((it) => it.address);
@@ -137,62 +165,70 @@ export function deleteServer(server: Server): Job {
   };
 }
 
-/** The most likely action comes first. */
-export function jobsOf(server: Server): Offers {
-  const { id, name, locked } = server;
-  const plain = (label: string, request: object, result: string, warning?: string): Job => ({
+function describePowerAction(server: Server, { label, action, request, result, warning }: PowerAction): Job {
+  const words = label
+    .toLowerCase()
+    .replace(/(\w+) resize/, "resize $1")
+    .replace("hard reboot", "reboot --hard");
+  return {
     label,
     warning,
-    command: () =>
-      cli(
-        `server ${label
-          .toLowerCase()
-          .replace(/(\w+) resize/, "resize $1")
-          .replace("hard reboot", "reboot --hard")}`,
-        {},
-        id,
-      ),
+    refusal: refusalOf(server, action),
+    bulk: !/pause|Suspend|Resume|rescue/i.test(label),
+    command: () => cli(`server ${words}`, {}, server.id),
     run: () => act(server, request),
-    done: `${name} ${result}.`,
-  });
-  const lock = {
-    ...(locked ? plain("Unlock", { unlock: null }, "is unlocked") : plain("Lock", { lock: null }, "is locked")),
-    bulk: false,
+    done: `${server.name} ${result}.`,
   };
-  if (locked && !isOperator()) return [lock];
-  if (isUnbuilt(server)) return [locked && lock, deleteServer(server)];
-  const isSteady = isIn(server, "ACTIVE", "SHUTOFF");
-  return [
-    ...PLAIN.map(
-      ([label, states, ...rest]) =>
-        isIn(server, ...states.split(" ")) && {
-          ...plain(label, ...rest),
-          bulk: !/pause|Suspend|Resume|rescue/i.test(label),
-        },
-    ),
-    isSteady && resize(server),
-    attachVolume(server),
-    addFloatingIp(server),
-    isSteady && {
-      label: "Create image",
-      fields: [{ name: "name", label: "Image name", initial: name }],
-      command: ({ name }) => cli("server image create", { name }, id),
-      run: ({ name }) => act(server, { createImage: { name } }),
-      done: "The image is being created.",
-    },
-    isOperator() &&
-      isIn(server, "ACTIVE", "PAUSED") && {
-        label: "Live migrate",
-        bulk: true,
-        fields: [{ name: "host", label: "Destination node", choices: choices.nodes, optional: "The best node" }],
-        command: ({ host }) => cli("server migrate --live-migration", { host }, id),
-        run: ({ host }) => act(server, { "os-migrateLive": { host: host || null, block_migration: "auto" } }),
-        done: `${name} is migrating.`,
-      },
-    scheduleJob("server", server),
-    renaming("server", server),
-    lock,
-    rebuild(server),
-    deleteServer(server),
-  ];
+}
+
+function toggleLock(server: Server): Job {
+  const verb = server.locked ? "unlock" : "lock";
+  return {
+    label: server.locked ? "Unlock" : "Lock",
+    bulk: false,
+    command: () => cli(`server ${verb}`, {}, server.id),
+    run: () => act(server, { [verb]: null }),
+    done: `${server.name} is ${verb}ed.`,
+  };
+}
+
+const createImage = (server: Server): Job => ({
+  label: "Create image",
+  refusal: refusalOf(server, "create an image"),
+  fields: [{ name: "name", label: "Image name", initial: server.name }],
+  command: ({ name }) => cli("server image create", { name }, server.id),
+  run: ({ name }) => act(server, { createImage: { name } }),
+  done: "The image is being created.",
+});
+
+const migrateLive = (server: Server): Job => ({
+  label: "Live migrate",
+  refusal: refusalOf(server, "migrate live"),
+  bulk: true,
+  fields: [{ name: "host", label: "Destination node", choices: choices.nodes, optional: "The best node" }],
+  command: ({ host }) => cli("server migrate --live-migration", { host }, server.id),
+  run: ({ host }) => act(server, { "os-migrateLive": { host: host || null, block_migration: "auto" } }),
+  done: `${server.name} is migrating.`,
+});
+
+/** The most likely action comes first. */
+export function jobsOf(server: Server): Offers {
+  if (isUnbuilt(server)) return [server.locked && toggleLock(server), deleteServer(server)];
+  const describe = (action: PowerAction) => describePowerAction(server, action);
+  const unlessLocked = (job: Job): Job => ({ ...job, refusal: refusalOfLock(server) });
+  const groups: Record<string, Offers> = {
+    Power: [...RESUMING.map(describe).filter((job) => !job.refusal), ...INTERRUPTING.map(describe)],
+    Copies: [takeSnapshot(server), clone(server), createImage(server)],
+    Backups: [newBackup(server), unlessLocked(scheduleJob("server", server)), fetchFiles(server)],
+    Disks: [addDisk(server), attachVolume(server), changeCd(server), isOperator() && moveDisks(server)],
+    Configuration: [
+      resize(server),
+      addFloatingIp(server),
+      isOperator() && migrateLive(server),
+      unlessLocked(renaming("server", server)),
+      toggleLock(server),
+    ],
+    "Start over": [rebuild(server), deleteServer(server)],
+  };
+  return Object.entries(groups).flatMap(([group, jobs]) => jobs.map((job) => job && { ...job, group }));
 }

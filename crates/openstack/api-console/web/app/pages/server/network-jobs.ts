@@ -17,48 +17,44 @@ import { cli, matches } from "../../lib/format";
 import { asApiError, post } from "../../lib/http";
 import { apiPath, getResource } from "../../lib/kinds";
 import { addressesOf, type Network, type SecurityGroup, type Server } from "../../lib/openstack";
+import { refusalOf, refusalOfLock } from "../../lib/server-facts";
 import { failure } from "../../parts/fixes";
 import type { Job } from "../../parts/jobs";
 
 export const act = ({ id }: Server, request: object) => post(`${apiPath("server", id)}/action`, request);
-export const isIn = (server: Server, ...states: string[]) =>
-  !server["OS-EXT-STS:task_state"] && states.includes(server.status);
-export const isHotpluggable = (server: Server) => isIn(server, "ACTIVE", "SHUTOFF", "PAUSED");
 
-export const attachInterface = (server: Server): Job | false =>
-  isHotpluggable(server) && {
-    label: "Attach interface",
-    fields: [
-      {
-        name: "network",
-        label: "Network",
-        choices: async (search, values) => {
-          const usable = (query: Record<string, string>) =>
-            choices.of<Network>("network", query, {
-              where: (it) => query.shared || !(it.shared || it["router:external"]),
-            })(search, values);
-          const all = (
-            await Promise.all([usable({ project_id: server.tenant_id }), usable({ shared: "true" })])
-          ).flat();
-          return all.sort((one, other) => +(one.name in server.addresses) - +(other.name in server.addresses));
-        },
+export const attachInterface = (server: Server): Job => ({
+  label: "Attach interface",
+  refusal: refusalOf(server, "attach a NIC"),
+  fields: [
+    {
+      name: "network",
+      label: "Network",
+      choices: async (search, values) => {
+        const usable = (query: Record<string, string>) =>
+          choices.of<Network>("network", query, {
+            where: (it) => query.shared || !(it.shared || it["router:external"]),
+          })(search, values);
+        const all = (await Promise.all([usable({ project_id: server.tenant_id }), usable({ shared: "true" })])).flat();
+        return all.sort((one, other) => +(one.name in server.addresses) - +(other.name in server.addresses));
       },
-      {
-        name: "ip",
-        label: "Fixed IP",
-        optional: true,
-        placeholder: "Automatic",
-        hint: "The interface gets the default security group.",
-      },
-    ],
-    command: ({ network, ip }) =>
-      cli(`server add ${ip ? "fixed ip" : "network"}`, { "fixed-ip-address": ip }, server.id, network),
-    run: ({ network, ip }) =>
-      post(`${apiPath("server", server.id)}/os-interface`, {
-        interfaceAttachment: { net_id: network, fixed_ips: ip ? [{ ip_address: ip }] : undefined },
-      }),
-    done: "Interface attached.",
-  };
+    },
+    {
+      name: "ip",
+      label: "Fixed IP",
+      optional: true,
+      placeholder: "Automatic",
+      hint: "The interface gets the default security group.",
+    },
+  ],
+  command: ({ network, ip }) =>
+    cli(`server add ${ip ? "fixed ip" : "network"}`, { "fixed-ip-address": ip }, server.id, network),
+  run: ({ network, ip }) =>
+    post(`${apiPath("server", server.id)}/os-interface`, {
+      interfaceAttachment: { net_id: network, fixed_ips: ip ? [{ ip_address: ip }] : undefined },
+    }),
+  done: "Interface attached.",
+});
 
 export function addFloatingIp(server: Server): Job | false {
   const project = server.tenant_id;
@@ -72,6 +68,7 @@ export function addFloatingIp(server: Server): Job | false {
   return (
     fixed.length > 0 && {
       label: "Add floating IP",
+      refusal: refusalOfLock(server),
       fields: [
         {
           name: "address",

@@ -6,10 +6,11 @@ import { remove } from "../../lib/http";
 import { apiPath, topicsOf, updateResource } from "../../lib/kinds";
 import { useFetch, usePolling } from "../../lib/load";
 import type { SecurityGroup, Server } from "../../lib/openstack";
+import { refusalOf } from "../../lib/server-facts";
 import { nameColumn, relatedColumn, STATUS } from "../../parts/columns";
 import { LocalList } from "../../parts/list";
 import { Name } from "../../parts/values";
-import { act, addFloatingIp, addGroup, attachInterface, isHotpluggable } from "./network-jobs";
+import { act, addFloatingIp, addGroup, attachInterface } from "./network-jobs";
 
 export const useNetworking = ({ id: server }: Server) =>
   useFetch(server, [`server/${server}`, "port", "floating IP", ...topicsOf("security group")], async () => {
@@ -57,7 +58,8 @@ export function Networking({ server }: { server: Server }) {
           { ...STATUS, kind: "wide" },
         ]}
         jobs={({ id }) => [
-          isHotpluggable(server) && {
+          {
+            refusal: refusalOf(server, "detach a NIC"),
             label: "Detach",
             warning: "The server loses the interface's fixed and floating addresses.",
             removes: true,

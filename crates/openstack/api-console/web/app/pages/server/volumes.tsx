@@ -1,49 +1,76 @@
-// A server's volumes.
+// A server's disks and CDs.
 
-import { cli, gib } from "../../lib/format";
-import { ignoreNotFound, remove } from "../../lib/http";
-import { apiPath, getResource, topicsOf } from "../../lib/kinds";
+import { gib } from "../../lib/format";
+import { topicsOf } from "../../lib/kinds";
 import { useFetch } from "../../lib/load";
 import type { Server, Volume } from "../../lib/openstack";
 import { nameColumn, STATUS } from "../../parts/columns";
+import { JobButton, type Offers, offeredFor } from "../../parts/jobs";
 import { LocalList } from "../../parts/list";
-import { attachVolume } from "./jobs";
+import { Section } from "../../parts/page";
+import { Name } from "../../parts/values";
+import { extension, retyping } from "../storage/volume-jobs";
+import {
+  addDisk,
+  attachVolume,
+  changeCd,
+  detachVolume,
+  deviceOf,
+  ejectCd,
+  isCd,
+  listVolumes,
+  volumeIds,
+} from "./disk-jobs";
+import { resize } from "./jobs";
 
-export const volumeIds = (server: Server) =>
-  (server as Server & Record<string, { id: string }[]>)["os-extended-volumes:volumes_attached"]?.map((it) => it.id) ??
-  [];
+/** Its size is the flavor's. */
+function RootDisk({ server }: { server: Server }) {
+  const [growth] = offeredFor(server, [{ ...resize(server), label: "Extend by a resize" }]);
+  const { image, flavor } = server;
+  return (
+    <Section title="Root disk" actions={<JobButton job={growth} />}>
+      <p>
+        From the image <Name kind="image" id={image ? image.id : undefined} />
+        {flavor.disk > 0 && `, with the flavor's ${gib(flavor.disk)}`}.
+      </p>
+    </Section>
+  );
+}
+
+function listJobs(server: Server, volume: Volume): Offers {
+  if (isCd(server, volume)) return [ejectCd(server, volume)];
+  const isReady = volume.status === "in-use";
+  return [isReady && extension(volume), isReady && retyping(volume), detachVolume(server, volume)];
+}
 
 export function Volumes({ server }: { server: Server }) {
-  const ids = volumeIds(server);
-  // The volume API cannot filter by server, and a server has few device slots.
-  const loaded = useFetch(ids.join(), topicsOf("volume"), () =>
-    Promise.all(ids.map((id) => getResource<Volume>("volume", id).catch(ignoreNotFound))),
-  );
-  const device = (volume: Volume) => volume.attachments.find((it) => it.server_id === server.id)?.device;
+  const loaded = useFetch(volumeIds(server).join(), topicsOf("volume"), () => listVolumes(server));
+  const device = (volume: Volume) => deviceOf(server, volume);
   return (
-    <LocalList<Volume>
-      title="Volumes"
-      noun="volume"
-      rows={loaded.value?.filter((it) => it !== undefined)}
-      loaded={loaded}
-      create={attachVolume(server)}
-      actions={<a href="/volumes">All volumes</a>}
-      empty="No volume is attached."
-      columns={[
-        nameColumn("volume"),
-        STATUS,
-        { name: "Device", kind: "wide", sort: device, cell: (it) => <code>{device(it)}</code> },
-        { name: "Size", kind: "number", sort: "size", cell: (it) => gib(it.size) },
-      ]}
-      jobs={({ id }) => [
-        {
-          label: "Detach",
-          warning: "Unmount the volume in the server first, or data may be lost.",
-          command: () => cli("server remove volume", {}, server.id, id),
-          run: () => remove(`${apiPath("server", server.id)}/os-volume_attachments/${id}`),
-          done: "The volume is being detached.",
-        },
-      ]}
-    />
+    <>
+      {server.image && <RootDisk server={server} />}
+      <LocalList<Volume>
+        title="Volumes"
+        noun="volume"
+        rows={loaded.value}
+        loaded={loaded}
+        create={addDisk(server)}
+        actions={
+          <>
+            <JobButton job={changeCd(server)} />
+            <JobButton job={attachVolume(server)} />
+          </>
+        }
+        empty="No volume is attached."
+        columns={[
+          nameColumn("volume"),
+          STATUS,
+          { name: "Type", kind: "wider", cell: (it) => (isCd(server, it) ? "CD" : <bdi>{it.volume_type}</bdi>) },
+          { name: "Device", kind: "wide", sort: device, cell: (it) => <code>{device(it)}</code> },
+          { name: "Size", kind: "number", sort: "size", cell: (it) => gib(it.size) },
+        ]}
+        jobs={(volume) => listJobs(server, volume)}
+      />
+    </>
   );
 }

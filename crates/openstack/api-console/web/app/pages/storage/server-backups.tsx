@@ -1,8 +1,6 @@
 // Backups of whole servers. Each is an image, which also names the backups of the server's volumes.
 
-import { of } from "../../lib/choices";
-import { cli } from "../../lib/format";
-import { get, post } from "../../lib/http";
+import { get } from "../../lib/http";
 import { apiPath, getResource } from "../../lib/kinds";
 import { listResources } from "../../lib/lists";
 import { useFetch } from "../../lib/load";
@@ -10,39 +8,16 @@ import { rememberNames } from "../../lib/names";
 import type { Action, Image, Server } from "../../lib/openstack";
 import { inParallel } from "../../lib/pool";
 import { CREATED, nameColumn, projectColumn, relatedColumn } from "../../parts/columns";
-import type { Job } from "../../parts/jobs";
 import { List, ListPage } from "../../parts/list";
 import { Message } from "../../parts/message";
 import { Problem } from "../../parts/page";
-import { NAME } from "../../parts/standard-jobs";
 import { Ago } from "../../parts/values";
 import { imageJobs } from "../images";
+import { fetchFiles, newBackup } from "../server/backup-jobs";
 import { BackupTabs } from "./copies";
 import { Schedule } from "./schedule";
 import { rollbackTarget } from "./server-restore";
-import { LAST_VERIFIED, STATUS_OR_DAMAGE } from "./verification";
-import { datedName } from "./volume-jobs";
-
-const newBackup = (server?: Server): Job => ({
-  label: "New backup",
-  fields: [
-    !server && { name: "id", label: "Server", choices: of("server") },
-    server ? datedName(server) : NAME,
-    {
-      name: "rotate",
-      label: "Backups to keep",
-      kind: "number",
-      initial: "100",
-      hint: "Older manual backups of this server are deleted when this one is complete.",
-    },
-  ],
-  command: ({ name, rotate, id = server?.id }) => cli("server backup create", { name, type: "manual", rotate }, id),
-  run: ({ name, rotate, id = server?.id }) =>
-    post(`${apiPath("server", id ?? "")}/action`, {
-      createBackup: { name, backup_type: "manual", rotation: Number(rotate) },
-    }),
-  done: "Creating the backup.",
-});
+import { isDamaged, LAST_VERIFIED, STATUS_OR_DAMAGE } from "./verification";
 
 /** A symbol, because an image may have a property of any name. */
 const SERVER = Symbol();
@@ -67,7 +42,10 @@ const listOf = (server?: Server) => ({
   query: { image_type: "backup", instance_uuid: server?.id },
   empty: "There are no backups yet. A server backup has all of its disks at one moment.",
   create: newBackup(server),
-  jobs: (it: Row) => imageJobs(it, server ?? it[SERVER]),
+  jobs(it: Row) {
+    const own = server ?? it[SERVER];
+    return [own && it.status === "active" && !isDamaged(it) && fetchFiles(own, it), ...imageJobs(it, own)];
+  },
   columns: [
     nameColumn("image"),
     STATUS_OR_DAMAGE,

@@ -5,17 +5,17 @@ import { cli, dateTime, micros } from "../../lib/format";
 import { withQuery } from "../../lib/http";
 import { createResource, linkTo, titleOf } from "../../lib/kinds";
 import type { Image, Server } from "../../lib/openstack";
+import { refusalOf } from "../../lib/server-facts";
 import { isOperator, me } from "../../lib/session";
 import { fits, flavorsThat } from "../../lib/sizing";
 import type { Job, Offers } from "../../parts/jobs";
 import { Facts } from "../../parts/page";
 import { NAME } from "../../parts/standard-jobs";
 import { Name } from "../../parts/values";
-import { act } from "../server/network-jobs";
+import { ALL_DISKS, ROLLBACK_KEY, restoreAllDisks } from "../server/snapshot-jobs";
 import { isDamaged } from "./verification";
 
 const RESTORE = "Restore to new server";
-const [ROLLBACK_KEY, ALL_DISKS] = ["mainstay:restore", "all-disks"];
 
 interface Nic {
   network_id: string;
@@ -94,6 +94,7 @@ const rollBack = (backup: Image, manifest: Manifest, server: Server): Job => ({
   label: "Roll back",
   subject: titleOf(server),
   resource: server.id,
+  refusal: refusalOf(server, "rebuild, roll back"),
   bulk: false,
   confirm: true,
   warning:
@@ -114,7 +115,7 @@ const rollBack = (backup: Image, manifest: Manifest, server: Server): Job => ({
       { image: backup.id, property: `${ROLLBACK_KEY}=${ALL_DISKS}`, "reimage-boot-volume": !server.image },
       server.id,
     ),
-  run: () => act(server, { rebuild: { imageRef: backup.id, metadata: { [ROLLBACK_KEY]: ALL_DISKS } } }),
+  run: () => restoreAllDisks(server, backup.id),
   done: `${server.name} is being rolled back.`,
   next: () => linkTo("server", server.id),
 });

@@ -23,7 +23,8 @@ const SOURCES = {
 } as const;
 type Source = keyof typeof SOURCES;
 
-const types: Choices = async () => (await get<{ volume_types: NamedResource[] }>(volume("types"))).volume_types;
+export const volumeTypes: Choices = async () =>
+  (await get<{ volume_types: NamedResource[] }>(volume("types"))).volume_types;
 const sources: Choices = (search, values) => {
   const kind = values.source as Source;
   const status = { image: "active", volume: "" }[kind as string] ?? "available";
@@ -63,7 +64,7 @@ export function newVolume(from?: [kind: Source, id: string], size = 10): Job {
         initial: `${size}`,
         when: (it) => !it.source || it.source === "image",
       },
-      { name: "type", label: "Type", choices: types, optional: "Default" },
+      { name: "type", label: "Type", choices: volumeTypes, optional: "Default" },
     ],
     command: (it) => cli("volume create", { ...source(it, 1), size: it.size, type: it.type }, it.name),
     run: (it) =>
@@ -100,9 +101,43 @@ export const newCopy = (kind: "snapshot" | "backup", source?: Volume): Job => ({
   done: `Creating the ${kind}.`,
 });
 
+export const extension = ({ id, size }: Volume): Job => ({
+  label: "Extend",
+  fields: [
+    {
+      name: "size",
+      label: "New size in GiB",
+      kind: "number",
+      min: size + 1,
+      initial: `${size * 2}`,
+      hint: `Currently ${gib(size)}. A volume cannot shrink.`,
+    },
+  ],
+  command: (it) => cli("--os-volume-api-version 3.42 volume set", { size: it.size }, id),
+  run: (it) => post(`${apiPath("volume", id)}/action`, { "os-extend": { new_size: Number(it.size) } }),
+  done: "Extending the volume.",
+});
+
+export const retyping = ({ id, volume_type }: Volume): Job => ({
+  label: "Move",
+  fields: [
+    {
+      name: "type",
+      label: "New type",
+      choices: async (search, values) => (await volumeTypes(search, values)).filter((it) => it.name !== volume_type),
+      hint: "The type decides where the data is stored. An operator defines the types. A server keeps running meanwhile.",
+    },
+  ],
+  command: ({ type }) => cli("volume set", { type, "retype-policy": "on-demand" }, id),
+  run: ({ type }) =>
+    post(`${apiPath("volume", id)}/action`, { "os-retype": { new_type: type, migration_policy: "on-demand" } }),
+  done: "Moving the volume.",
+});
+
 export function volumeJobs(row: Volume): Offers {
-  const { id, status, size } = row;
-  const [path, server, isFree] = [apiPath("volume", id), row.attachments[0]?.server_id, status === "available"];
+  const { id, status } = row;
+  const server = row.attachments[0]?.server_id;
+  const isFree = status === "available";
   const isReady = isFree || status === "in-use";
   return [
     isFree && {
@@ -119,22 +154,8 @@ export function volumeJobs(row: Volume): Offers {
       run: () => remove(compute(`servers/${server}/os-volume_attachments/${id}`)),
       done: "Detaching the volume.",
     },
-    isReady && {
-      label: "Extend",
-      fields: [
-        {
-          name: "size",
-          label: "New size in GiB",
-          kind: "number",
-          min: size + 1,
-          initial: `${size * 2}`,
-          hint: `Currently ${gib(size)}. A volume cannot shrink.`,
-        },
-      ],
-      command: (it) => cli("--os-volume-api-version 3.42 volume set", { size: it.size }, id),
-      run: (it) => post(`${path}/action`, { "os-extend": { new_size: Number(it.size) } }),
-      done: "Extending the volume.",
-    },
+    isReady && extension(row),
+    isReady && retyping(row),
     isReady && newCopy("snapshot", row),
     isReady && newCopy("backup", row),
     scheduleJob("volume", row),
