@@ -7,8 +7,10 @@
 
 mod addresses;
 mod adoption;
+mod bucket;
 mod checks;
 mod cluster;
+mod console;
 mod disaster;
 mod guides;
 mod interruptions;

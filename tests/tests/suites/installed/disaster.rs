@@ -2,8 +2,6 @@
 
 #![expect(clippy::disallowed_methods, reason = "real hosts run in real time")]
 
-mod bucket;
-
 use std::time::{Duration, Instant};
 
 use cell_tests::binary::target_dir;
@@ -12,7 +10,7 @@ use cell_tests::rig::site::Release;
 use cell_tests::{Client, Login, Workstation, base64, pause, tpm, until};
 use serde_json::json;
 
-use self::bucket::Bucket;
+use super::bucket::Bucket;
 use super::interruptions::IN_THE_MIDDLE;
 use super::site::{CONTROL, SETTLES_WITHIN, Site};
 

@@ -1,18 +1,21 @@
 //! The web console in a browser. The parts are in `pages/visit.py`: daily tasks, appearance, hostile names, outages,
-//! and many servers. `pages/real_guest.py` logs in to a server that the console has created.
+//! and many servers. `pages/real_guest.py` works with real guests, and `pages/new_cluster.py` sets up packaged hosts.
 
 use std::process::Command;
 
 use anyhow::Context;
 
 use super::cell::{self, Cell};
-use crate::{packages, paths, python, run};
+use crate::test::suites::selection::Tests;
+use crate::{package, packages, paths, python, run};
 
 const SCRIPTS: &str = "xtask/src/test/client";
 /// The selection that runs only `real_guest.py`.
 const REAL_GUEST: &str = "real-guest";
+/// The selection that runs only `new_cluster.py`.
+const NEW_CLUSTER: &str = "new-cluster";
 
-/// The suite. `MAINSTAY_PARTS` is [`REAL_GUEST`], or has arguments for `visit.py`, which select parts, pages and screens.
+/// The suite. `MAINSTAY_PARTS` is [`REAL_GUEST`] or [`NEW_CLUSTER`], or has arguments for `visit.py`, which select parts, pages and screens.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
     run_parts(&std::env::var("MAINSTAY_PARTS").unwrap_or_default())
 }
@@ -46,7 +49,11 @@ fn run_parts(selection: &str) -> anyhow::Result<()> {
         prepare(isolated.arg("--net").arg(browser.join("python")), "real_guest.py");
         run::check(isolated.arg(&screenshots).env("MAINSTAY_TINY", paths::guest_image()))?;
     }
-    if selection == REAL_GUEST {
+    if selection.is_empty() || selection == NEW_CLUSTER {
+        package::current_for_tests()?;
+        Tests::select(&["installed::console::"])?.with_variable("MAINSTAY_TINY", &paths::guest_image()).run()?;
+    }
+    if [REAL_GUEST, NEW_CLUSTER].contains(&selection) {
         return Ok(());
     }
     let (cell, mut visit) = (Cell::with_fake_nodes(5)?, run::command(browser.join("python")));

@@ -45,6 +45,18 @@ SUBMIT = f"""
     return form?.checkValidity() && form.querySelector('[type=submit]:enabled');"""
 SET_VALUE = "arguments[0].value = arguments[1]; arguments[0].dispatchEvent(new Event('input'))"
 PICTURE_HEIGHT_MAX = 4000
+# The pages that are tabs of a menu entry with another name.
+TABS = {
+    "Images": ("Flavors",),
+    "Volumes": ("Snapshots",),
+    "Networks": ("Topology", "Routers", "Floating IPs", "Security groups"),
+    "Project": ("Quota and access", "Secrets"),
+    "Activity": ("Audit log", "Events"),
+    "Hosts": ("Nodes", "Control plane", "Capacity", "Failover", "Upgrade"),
+    "Storage": ("Storage pools", "Disks"),
+    "Operations": ("Task history", "Throttling", "Support"),
+    "Identity": ("Projects", "Users", "Roles", "Logins", "Usage"),
+}
 
 # The value of a field: a text or a choice, a checkbox, or all choices of a multiple choice.
 Values = Mapping[str, str | bool | list[str]]
@@ -124,8 +136,8 @@ class Person:
     def text(self) -> str:
         return str(self.script("return document.body.innerText"))
 
-    def sees(self, *texts: str) -> None:
-        until(f"the words {texts}", lambda: all(text in self.text() for text in texts), 30)
+    def sees(self, *texts: str, seconds: float = 30) -> None:
+        until(f"the words {texts}", lambda: all(text in self.text() for text in texts), seconds)
 
     def sees_no(self, text: str, within: str = "main") -> None:
         source = "return document.querySelector(arguments[0]).innerText"
@@ -150,10 +162,17 @@ class Person:
             until(label, partial(press, label))
 
     def goes(self, label: str) -> None:
-        """Opens a page from the menu."""
-        self.finds(label, "#menu a").send_keys(Keys.ENTER)
-        current = "return document.querySelector('#menu [aria-current]')?.textContent"
-        until(f"the page {label}", lambda: self.script(current) == label)
+        """Opens a page from the menu, or from the tabs of its entry there."""
+
+        def choose(name: str, links: str) -> None:
+            self.finds(name, links).send_keys(Keys.ENTER)
+            current = "return document.querySelector(`${arguments[0]}[aria-current]`)?.textContent"
+            until(f"the page {name}", lambda: self.script(current, links) == name)
+
+        entry = next((entry for entry, tabs in TABS.items() if label in tabs), None)
+        choose(entry or label, "#menu a")
+        if entry:
+            choose(label, "[aria-label='Related pages'] a")
         until("the change stream", lambda: self.script("return !!document.querySelector('.account .state.good')"))
         self.settles()
 
@@ -211,7 +230,9 @@ class Person:
         menu = ("actions for", "button", row) if row else ("More", ".heading button", "")
 
         def press() -> bool:
-            button = self.script(FIND, label, ":is(main, dialog, .notices) :is(.button, button:not(th *))", row)
+            button = self.script(
+                FIND, label, ":is(main, dialog, .notices) :is(.button, button:not(th *, .refused))", row
+            )
             if target := button or self.script(FIND, *menu):
                 target.send_keys(Keys.ENTER)
             elif self.script("return !!document.querySelector(':popover-open')"):
@@ -220,6 +241,10 @@ class Person:
             return bool(button)
 
         until(f"the action {label!r}", press, 30)
+
+    def opens_tab(self, label: str) -> None:
+        """Of a resource's page."""
+        self.finds(label, "[aria-label=Tabs] a").send_keys(Keys.ENTER)
 
     def opens(self, label: str, row: str = "") -> None:
         """Opens the dialog of a job."""
@@ -259,7 +284,9 @@ class Person:
         """The texts to copy in the dialog of a job's result, which this closes."""
         self.finds("Done", "dialog button")
         texts = [it.text for it in self.dialog().find_elements(By.CSS_SELECTOR, ".copyable code")]
+        title = self.dialog().get_attribute("aria-labelledby")
         self.presses("Done")
+        until("the end of the dialog", lambda: self.script("return !document.getElementById(arguments[0])", title))
         return texts
 
     def column(self, heading: str, table: str = "") -> list[str]:
@@ -326,9 +353,9 @@ class Person:
 
         until("a page without requests", rests, 12)
 
-    def is_in_state(self, state: str) -> None:
+    def is_in_state(self, state: str, seconds: float = 30) -> None:
         source = "return document.querySelector('.heading .state')?.textContent"
-        until(f"the state {state}", lambda: self.script(source) == state, 30)
+        until(f"the state {state}", lambda: self.script(source) == state, seconds)
 
     def picture(self, name: str) -> None:
         """Of the whole page, or of the window if it has a dialog or a selection bar, which are placed in the window."""

@@ -131,9 +131,9 @@ pub(super) const SUITES: &[Suite] = &[
     },
     Suite {
         name: "pages",
-        description: "the web console in a browser: daily tasks, three screen sizes, many servers",
-        files: &["xtask/src/test/client"],
-        prepare: install_browser,
+        description: "the web console in a browser: daily tasks, three screen sizes, many servers, a new cluster",
+        files: &["xtask/src/test/client", "tests/tests/suites/installed", "tests/tests/cell/guests/installer.S"],
+        prepare: || install_browser().and_then(|()| packages::for_undo()).and_then(|()| prepare_installed()),
         run: client::pages::suite,
     },
     Suite {
@@ -462,6 +462,7 @@ fn test_installed() -> anyhow::Result<()> {
     Tests::select(&["installed::"])?
         .except("installed::upgrade::")
         .except("installed::disaster::")
+        .except("installed::console::")
         .except("installed::adoption::upgrade::")
         .with_option("--show-output")
         .run()

@@ -8,7 +8,9 @@ from sample import Sample
 PAGES = (
     "/servers",
     "/servers/new",
+    "/servers/install",
     "/servers/{server}",
+    "/servers/{server}/snapshots",
     "/servers/{server}/networking",
     "/servers/{server}/volumes",
     "/servers/{server}/placement",

@@ -8,6 +8,8 @@ from look import TWO_SCREENS, look
 from person import Person
 
 FIRST_VISIT_BYTES_MAX = 80_000
+TENANT_ENTRIES_MAX = 10
+OPERATOR_ENTRIES_MAX = 15
 TRANSFERRED = "return ['navigation', 'resource'].flatMap((it) => performance.getEntriesByType(it))"
 LINKS = "return [...document.querySelectorAll('#menu a')].map((it) => [it.textContent, it.pathname])"
 SORTED = "return [...document.querySelectorAll('[aria-sort]')].map((it) => `${it.textContent} ${it.ariaSort}`)"
@@ -20,7 +22,9 @@ def menu(cloud: Cloud, me: Person) -> None:
     me.logs_in("mia")
     labels = {label for label, _ in me.script(LINKS)}
     assert {"Overview", "Servers", "Volumes", "Networks"} <= labels
-    assert not labels & {"Capacity", "Operations", "Nodes", "Users", "Flavors"}
+    assert not labels & {"Hosts", "Operations", "Identity", "Set-up"} and len(labels) <= TENANT_ENTRIES_MAX
+    me.goes("Images")
+    me.sees_no("Flavors")
 
     me.screen(390)
     is_shown = "return document.getElementById('menu').checkVisibility()"
@@ -35,6 +39,7 @@ def menu(cloud: Cloud, me: Person) -> None:
     me.screen(1440)
     me.logs_in_as_operator()
     assert me.script("const menu = document.getElementById('menu'); return menu.scrollHeight <= menu.clientHeight")
+    assert len(me.script(LINKS)) <= OPERATOR_ENTRIES_MAX
     for label, path in me.script(LINKS):
         me.open(path)
         assert me.script("return document.querySelector('#menu [aria-current]').textContent") == label

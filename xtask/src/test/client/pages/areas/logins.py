@@ -1,10 +1,13 @@
 """The account page, the set-up of company logins, and read-only operators. The suite `sso` submits their forms."""
 
+from selenium.webdriver.common.by import By
+
 import areas
 from cloud import PASSWORD, Api, Cloud
 from look import ERROR, TWO_SCREENS, look
 from person import Person
 from sample import Sample
+from totp import Authenticator
 
 PAGES = ("/account",)
 OPERATOR_PAGES = ("/logins",)
@@ -54,6 +57,29 @@ def dialogs(cloud: Cloud, me: Person) -> None:
             me.presses("Cancel")
 
 
+def recovery_code(cloud: Cloud, me: Person) -> None:
+    cloud.tenant("rosa", "safe")
+    me.logs_in("rosa")
+    me.open("/account")
+    me.opens("Add second factor")
+    me.field("Passcode")
+    device = Authenticator(me.dialog().find_element(By.CSS_SELECTOR, ".copyable code").text)
+    me.submits({"Passcode": device.next_passcode(), "Current password": PASSWORD})
+    me.sees("Store these recovery codes")
+    look(me, "recovery-codes", TWO_SCREENS)
+    code = me.reads_result()[0].split()[0]
+
+    def log_in_with_the_code() -> None:
+        me.presses("Log out")
+        me.fills({"User": "rosa", "Password": PASSWORD + "\n"})
+        me.fills({"Passcode": code.upper() + "\n"})
+
+    log_in_with_the_code()
+    me.sees("9 unused recovery codes")
+    log_in_with_the_code()
+    me.sees_error("was used already")
+
+
 def read_only_operator(cloud: Cloud, me: Person) -> None:
     """Every page loads without a project, and offers no change."""
     sample = areas.populated(cloud, "read-only", "ida", "weavery", ["loom"])
@@ -72,4 +98,4 @@ def read_only_operator(cloud: Cloud, me: Person) -> None:
         me.findings += [f"{path}: {it}" for it in (me.script(ERROR), refused, offered, missing) if it]
 
 
-PARTS = {"login-dialogs": dialogs, "read-only-operator": read_only_operator}
+PARTS = {"recovery-code": recovery_code, "login-dialogs": dialogs, "read-only-operator": read_only_operator}

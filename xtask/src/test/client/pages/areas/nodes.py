@@ -183,7 +183,7 @@ def outage(cloud: Cloud, me: Person) -> None:
         agent.kill()
         until("the end of the agent", lambda: service(cloud)["state"] == "down", 60)
         cloud.operator("node", "fence", NODE, "--powered-off", "--no-wait")
-        me.sees("Tenants are affected", "The server shop is down", "Project admin", "Cause:", "Fix:", "1 down")
+        me.sees("The server shop is down", "Project admin", "Cause:", "Fix:", "1 down")
         look(me, "outage", TWO_SCREENS)
         cloud.operator("node", "fence", NODE, "--powered-off", "--rebuild")
         me.sees_no("The server shop is down")

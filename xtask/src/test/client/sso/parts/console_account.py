@@ -13,6 +13,7 @@ from totp import Authenticator
 
 CHANGED = " Pässwörd with spaces "
 RENEWED = "Renewed horse 3"
+RECOVERY_CODES = 10
 
 
 def enrol(me: Person, label: str, password: str) -> Authenticator:
@@ -23,7 +24,8 @@ def enrol(me: Person, label: str, password: str) -> Authenticator:
     me.sees_error("The passcode does not match")
     device = Authenticator(key)
     me.submits({"Passcode": device.next_passcode()})
-    me.sees("Second factor enrolled", "Replace second factor")
+    assert len(me.reads_result()[0].split()) == RECOVERY_CODES
+    me.sees("Replace second factor", f"{RECOVERY_CODES} unused recovery codes")
     return device
 
 
