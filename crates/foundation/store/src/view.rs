@@ -25,6 +25,7 @@ mod compare;
 mod complete;
 mod decide;
 mod index;
+mod last_changes;
 mod loading;
 mod pages;
 mod postings;
@@ -343,6 +344,7 @@ impl View {
         }
         let mut inner = self.inner.write();
         inner.set_all(changes.drain(..));
+        batches.iter().for_each(|batch| inner.last_changes.record(batch));
         inner.revision = last.revision;
         self.revision.store(last.revision.as_u64(), Ordering::SeqCst);
         drop(inner);

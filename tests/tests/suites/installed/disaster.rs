@@ -183,6 +183,10 @@ fn change_records(disaster: &Disaster, dir: &std::path::Path) {
         let status: serde_json::Value = serde_json::from_str(&status).expect("it is JSON");
         if status["is_behind"] == true { Err(status.to_string()) } else { Ok(()) }
     });
+    // The archive of the audit log commits some seconds after the snapshot.
+    pause(Duration::from_secs(10));
+    let status = disaster.site.host("c2").must("mainstay backup status --json");
+    assert!(status.contains(r#""is_behind": false"#), "an idle cell would be copied forever: {status}");
     disaster.note("the destination has followed a change");
 }
 

@@ -141,9 +141,9 @@ impl OffsiteCopy {
         Ok(())
     }
 
-    /// Whether the cell has changed since, apart from the commit of this record.
+    /// Whether the cell has changed since. Each snapshot itself changes this record and the audit log, so those do not count.
     pub fn is_behind(&self, reader: &Reader<'_>) -> bool {
-        self.is_copying || reader.revision().as_u64() > self.revision + 1
+        self.is_copying || reader.has_changed_after(Revision::from_u64(self.revision), &self.key())
     }
 
     /// Whether the destination alone can restore `backup`.

@@ -49,6 +49,11 @@ impl<'a> Reader<'a> {
         self.state.revision
     }
 
+    /// Whether anything but the audit log and the key `except` may have changed after `revision`.
+    pub fn has_changed_after(&self, revision: Revision, except: &Key) -> bool {
+        self.state.last_changes.has_any_after(revision, except)
+    }
+
     /// Rises when the view is reloaded. A reload can correct entries without a new revision, so a cache of results must compare it.
     pub fn incarnation(&self) -> u64 {
         self.state.incarnation

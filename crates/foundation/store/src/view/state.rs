@@ -10,6 +10,7 @@ use foldhash::fast::FixedState;
 
 use super::cache::Caching;
 use super::index::{Derived, Index, Terms};
+use super::last_changes::LastChanges;
 use super::pages::Pages;
 use super::postings::Postings;
 use super::reader::Reader;
@@ -32,6 +33,7 @@ pub struct State {
     pub(super) derived: Vec<Box<dyn Derived>>,
     pub(super) unreadable: BTreeMap<Key, UnreadableRecord>,
     pub(super) tally: Tally,
+    pub(super) last_changes: LastChanges,
     /// The known part of an incomplete state; `None`: it is complete.
     pub(super) pages: Option<Pages>,
 }
@@ -53,6 +55,7 @@ impl State {
             derived: schema.derived.iter().map(|(_, make)| make()).collect(),
             unreadable: BTreeMap::new(),
             tally: Tally::default(),
+            last_changes: LastChanges::new(revision),
             pages: None,
         }
     }
@@ -67,6 +70,7 @@ impl State {
         let schema = Arc::clone(&self.schema);
         let events = batch.events.iter();
         self.set_all(events.map(|event| schema.prepare(event.key.clone(), event.entry.clone(), Caching::Bypass)));
+        self.last_changes.record(batch);
         self.revision = batch.revision;
     }
 
