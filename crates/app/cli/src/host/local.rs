@@ -9,6 +9,7 @@ use std::process::Command;
 use anyhow::{Context, bail, ensure};
 pub use daemon::ceph::NODE_HOME;
 use daemon::home::{Home, INSTALLED};
+use daemon::lan::change::{self, Progress};
 use ipnet::IpNet;
 use serde_json::Value;
 
@@ -150,8 +151,15 @@ pub struct Interface {
 }
 
 pub fn find_interface(address: IpAddr) -> anyhow::Result<Interface> {
-    let all = list_interfaces(&[])?;
-    let found = all.iter().find(|interface| interface.network.addr() == address).cloned();
+    let has_address = |interface: &&Interface| interface.network.addr() == address;
+    // A change of the LAN outlasts the command that began it, and the address is briefly on neither the NIC nor the bridge.
+    let all = steps::wait_for("this host's address", crate::lan::CHANGE_TIMEOUT, || {
+        let is_changing = change::read_progress() == Progress::Pending;
+        let all = list_interfaces(&[])?;
+        let is_moving = is_changing && !all.iter().any(|interface| has_address(&interface));
+        Ok(if is_moving { Err("it is moving to the bridge".to_owned()) } else { Ok(all) })
+    })?;
+    let found = all.iter().find(has_address).cloned();
     found.with_context(|| {
         format!("{address} is not an address of this host, which has {}. Choose one with --address", describe(&all))
     })
