@@ -83,6 +83,23 @@ fn backup_of_a_root_disk_is_not_a_volume_backup_for_its_tenant() {
     cell.audits_clean(std::time::Duration::from_secs(60));
 }
 
+#[test]
+fn server_backup_attaches_its_root_volume() {
+    let cell = Cell::start(1);
+    let (admin, storage) = (cell.admin(), Storage(cell.admin()));
+    let mut request = admin.server("web");
+    let image = std::mem::replace(&mut request["server"]["imageRef"], json!(""));
+    request["server"]["block_device_mapping_v2"] = json!([
+        { "source_type": "image", "uuid": image, "destination_type": "volume", "volume_size": 3, "boot_index": 0 }
+    ]);
+    let server = admin.post("/compute/v2.1/servers", &request).is(202).text("/server/id");
+    admin.reaches(&server, "ACTIVE");
+    let request = json!({ "volumeAttachment": { "volumeId": back_up(&admin, &server) } });
+    let attached = admin.post(&format!("/compute/v2.1/servers/{server}/os-volume_attachments"), &request).is(200);
+    storage.becomes("volume", &attached.text("/volumeAttachment/volumeId"), "in-use");
+    assert_eq!(volumes_of(&admin, &server)[1].1, 3);
+}
+
 /// Sends a request without a flavor, networks or groups.
 fn restore(admin: &Client, image: &str) -> String {
     let request = json!({ "server": { "name": "restored", "imageRef": image } });

@@ -18,6 +18,7 @@ use super::cdrom;
 use crate::accept::access::{changeable, require_allowed, visible};
 use crate::accept::error::AcceptError;
 use crate::accept::{Servers, note_action, note_done};
+use crate::backup_manifest::BackupManifest;
 use crate::migration::Migration;
 use crate::recycle::saved::save_volume_attachment;
 use crate::server::{Server, VmState};
@@ -221,7 +222,11 @@ fn select_volume(
     server: &Server,
     id: &str,
 ) -> Result<VolumeRecord, AcceptError> {
-    let Some((backup, revision)) = server_backup::find_disk(reader, &server.project, id)? else {
+    // A server backup stands for its root disk. Only a local one is missing from its manifest.
+    let disks = BackupManifest::of(reader, id)?.map(|manifest| manifest.volumes).unwrap_or_default();
+    let root = disks.iter().find(|disk| disk.attachment.is_root).map(|disk| disk.backup.to_string());
+    let Some((backup, revision)) = server_backup::find_disk(reader, &server.project, root.as_deref().unwrap_or(id))?
+    else {
         let (volume, revision) = available_volume(reader, caller, server, id)?;
         txn.unchanged(volume.key(), revision);
         return Ok(volume);
