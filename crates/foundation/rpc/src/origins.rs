@@ -13,14 +13,17 @@ use world::origin::{Actor, ActorType, OperatorAccess, Origin};
 
 /// The methods by which a process has another one commit an operator's change. They carry the operator's origin. Their callers
 /// can write audit log entries themselves, so the header gives them no new power.
-const FORWARDED: [&str; 9] = [
-    "/mainstay.operator.v1.OperatorService/SetConfig",
+const FORWARDED: [&str; 6] = [
     "/mainstay.operator.v1.RoleService/AddOperator",
     "/mainstay.operator.v1.RoleService/RemoveOperator",
     "/mainstay.identity.v1.TokenKeysService/Rotate",
     "/mainstay.maintenance.v1.MaintenanceService/Drain",
     "/mainstay.maintenance.v1.MaintenanceService/Undrain",
     "/mainstay.maintenance.v1.MaintenanceService/Fence",
+];
+/// The console makes these changes with its host's operator certificate. They carry the origin too, which that role may state.
+const RELAYED_BY_CONSOLE: [&str; 3] = [
+    "/mainstay.operator.v1.OperatorService/SetConfig",
     "/mainstay.maintenance.v1.MaintenanceService/MoveDisks",
     "/mainstay.undo.v1.UndoService/PurgeProject",
 ];
@@ -34,8 +37,9 @@ const UNIX_USER_BYTES_MAX: usize = 128;
 
 /// Adds the current origin to an outgoing call, if that forwards an operator's change.
 pub(crate) fn forward<B>(request: &mut Request<B>) {
+    let method = request.uri().path();
     // The gateway has stated its origin already, with the method as the action.
-    if FORWARDED.contains(&request.uri().path())
+    if (FORWARDED.contains(&method) || RELAYED_BY_CONSOLE.contains(&method))
         && !request.headers().contains_key(HEADER)
         && let Some(origin) = world::origin::current()
     {

@@ -1,7 +1,5 @@
 //! Merges the notices that differ only in their subjects, as when all nodes have the same QEMU.
 
-use std::collections::BTreeMap;
-
 /// The most further subjects that a merged notice names.
 const NAMED_MAX: usize = 5;
 
@@ -22,19 +20,25 @@ impl Notice {
         self.subject.rsplit('/').next().unwrap_or_default()
     }
 
-    fn list_other_words(&self) -> Vec<&str> {
+    fn split_words(&self) -> impl Iterator<Item = &str> {
         let words = self.message.split(|letter: char| !letter.is_alphanumeric() && !"-_.".contains(letter));
-        words.filter(|word| word.trim_end_matches('.') != self.name()).collect()
+        words.map(|word| word.trim_end_matches('.'))
+    }
+
+    /// Whether the texts differ only where each names its own subject. That name may also be an ordinary word of both.
+    fn is_like(&self, other: &Notice) -> bool {
+        let names = (self.name(), other.name());
+        self.kind == other.kind
+            && self.split_words().zip(other.split_words()).all(|words| words.0 == words.1 || words == names)
+            && self.split_words().count() == other.split_words().count()
     }
 }
 
 /// Returns the first of each set of equal notices, with the subjects of the others in its message.
 pub fn merge_notices(notices: &[Notice]) -> Vec<Notice> {
-    let mut positions = BTreeMap::new();
     let mut sets: Vec<Vec<&Notice>> = Vec::new();
     for notice in notices {
-        let position = *positions.entry((&notice.kind, notice.list_other_words())).or_insert(sets.len());
-        match sets.get_mut(position) {
+        match sets.iter_mut().find(|set| set[0].is_like(notice)) {
             Some(set) => set.push(notice),
             None => sets.push(vec![notice]),
         }

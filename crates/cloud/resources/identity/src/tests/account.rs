@@ -1,5 +1,8 @@
 //! A user's changes to its own password and second factor.
 
+use store::{Generation, Record, Txn};
+use store_format::mark::Mark;
+
 use super::logins::SECRET;
 use super::{Cloud, cloud, named};
 use crate::login::account::{Account, AccountError, NewDevice};
@@ -54,6 +57,11 @@ async fn recovery_code_works_once_and_only_with_the_password() {
     let session = cloud.identity.inspect(&token).await.unwrap();
     let account = Account::new(&cloud.identity, &session);
     assert_eq!(account.replace_recovery_codes("wrong").await, Err(AccountError::WrongPassword));
+    // The previous release would drop the codes.
+    assert!(account.replace_recovery_codes(PASSWORD).await.is_err_and(|error| error.to_string().contains("upgrade")));
+    let mut txn = Txn::new();
+    txn.create(Mark::KEY, Mark::of_new_cell(Generation::FIRST, cloud.identity.world.wall()).encode());
+    cloud.identity.view.store().commit(txn).await.unwrap();
     let replaced = account.replace_recovery_codes(PASSWORD).await.unwrap();
     let codes = account.replace_recovery_codes(PASSWORD).await.unwrap();
     let log_in = async |password: Option<&str>, code: &str| {
