@@ -63,7 +63,8 @@ export function Volumes({ server }: { server: Server }) {
         }
         empty="No volume is attached."
         columns={[
-          nameColumn("volume"),
+          // The volumes that a server was created with have no names.
+          { ...nameColumn("volume"), sort: (it) => `${it.name ?? ""} ${device(it)}` },
           STATUS,
           { name: "Type", kind: "wider", cell: (it) => (isCd(server, it) ? "CD" : <bdi>{it.volume_type}</bdi>) },
           { name: "Device", kind: "wide", sort: device, cell: (it) => <code>{device(it)}</code> },
