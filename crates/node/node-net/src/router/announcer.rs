@@ -122,8 +122,9 @@ impl Announcer {
 
     fn restart(&mut self) {
         self.thread = None;
-        // A router without other nodes steers nothing.
-        let Some(scope) = self.scope.clone().filter(|scope| !scope.peers.is_empty()) else { return };
+        // A router without other nodes steers nothing. It may still hold the redirects to the node that a connection has left.
+        let is_needed = |scope: &Scope| !scope.peers.is_empty() || !self.shared.lock().arrived.is_empty();
+        let Some(scope) = self.scope.clone().filter(is_needed) else { return };
         let ((thread, stop), shared) = (mpsc::channel(), Arc::clone(&self.shared));
         match std::thread::Builder::new().name("snat-announcer".into()).spawn(move || run(&scope, &shared, &stop)) {
             Ok(_) => self.thread = Some(thread),
@@ -208,8 +209,9 @@ fn select(
         redirected.partition(|connection| local.contains(&fixed(connection)));
     departed.retain(|connection| shared.announced.contains(&fixed(connection)));
     shared.announced = current.iter().map(fixed).collect();
-    shared.arrived.retain(|it| is_own(it) == Some(true) && local.contains(&fixed(it)));
-    let returned = shared.arrived.iter().map(|it| (*it, WITHDRAW));
+    // The owner of a port changes when the node that a connection has left also leaves the router.
+    shared.arrived.retain(|it| is_own(it).is_some() && local.contains(&fixed(it)));
+    let returned = shared.arrived.iter().filter(|it| is_own(it) == Some(true)).map(|it| (*it, WITHDRAW));
     let announcements = current.iter().map(|it| (*it, ttl_for(it))).chain(returned);
     (announcements.collect(), departed)
 }
