@@ -15,7 +15,10 @@ use tonic::{Request, Response, Status};
 /// The variable in which the unit names the socket. A cell outside the package never changes its machine.
 const SOCKET_VARIABLE: &str = "MAINSTAY_TASK_SOCKET";
 
-/// A request to the helper. The reply is a `Result` with the method's response, or the text of a refusal.
+/// The method's response, or the text of a refusal.
+type HelperReply<T> = Result<T, String>;
+
+/// A request to the helper.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum HelperRequest {
     /// `PlanHostTask`
@@ -32,7 +35,7 @@ pub(super) fn service() -> HostTaskServiceServer<impl HostTaskService> {
     HostTaskServiceServer::new(HostTasks)
 }
 
-async fn exchange<T: DeserializeOwned>(socket: UnixStream, request: &HelperRequest) -> io::Result<Result<T, String>> {
+async fn exchange<T: DeserializeOwned>(socket: UnixStream, request: &HelperRequest) -> io::Result<HelperReply<T>> {
     let mut socket = BufReader::new(socket);
     socket.write_all((serde_json::to_string(request)? + "\n").as_bytes()).await?;
     let mut reply = String::new();
