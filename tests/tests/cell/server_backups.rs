@@ -86,7 +86,8 @@ fn backup_of_a_root_disk_is_not_a_volume_backup_for_its_tenant() {
 #[test]
 fn server_backup_attaches_its_root_volume() {
     let cell = Cell::start(1);
-    let (admin, storage) = (cell.admin(), Storage(cell.admin()));
+    let admin = cell.admin();
+    let storage = Storage(cell.admin());
     let mut request = admin.server("web");
     let image = std::mem::replace(&mut request["server"]["imageRef"], json!(""));
     request["server"]["block_device_mapping_v2"] = json!([
@@ -94,10 +95,28 @@ fn server_backup_attaches_its_root_volume() {
     ]);
     let server = admin.post("/compute/v2.1/servers", &request).is(202).text("/server/id");
     admin.reaches(&server, "ACTIVE");
-    let request = json!({ "volumeAttachment": { "volumeId": back_up(&admin, &server) } });
-    let attached = admin.post(&format!("/compute/v2.1/servers/{server}/os-volume_attachments"), &request).is(200);
+    let backup = back_up(&admin, &server);
+    let path = format!("/compute/v2.1/servers/{server}/os-volume_attachments");
+    let attached = admin.post(&path, &json!({ "volumeAttachment": { "volumeId": backup.to_uppercase() } })).is(200);
     storage.becomes("volume", &attached.text("/volumeAttachment/volumeId"), "in-use");
     assert_eq!(volumes_of(&admin, &server)[1].1, 3);
+
+    let project = admin.post("/identity/v3/projects", &json!({ "project": { "name": "other" } })).is(201);
+    let user =
+        admin.post("/identity/v3/users", &json!({ "user": { "name": "other", "password": "Secret-1" } })).is(201);
+    let role = admin.get("/identity/v3/roles?name=member").is(200).text("/roles/0/id");
+    let grant = format!("projects/{}/users/{}/roles/{role}", project.text("/project/id"), user.text("/user/id"));
+    admin.ask("PUT", &format!("/identity/v3/{grant}"), None).expect("an answer").is(204);
+    let member = cell.anonymous().login("other", "Secret-1", "other");
+    let mut request = admin.server("foreign");
+    let network = member.post("/network/v2.0/networks", &json!({ "network": {} })).is(201).text("/network/id");
+    let subnet = json!({ "subnet": { "network_id": network, "ip_version": 4, "cidr": "10.9.0.0/24" } });
+    member.post("/network/v2.0/subnets", &subnet).is(201);
+    request["server"]["networks"] = json!([{ "uuid": network }]);
+    let foreign = member.post("/compute/v2.1/servers", &request).is(202).text("/server/id");
+    member.reaches(&foreign, "ACTIVE");
+    let path = format!("/compute/v2.1/servers/{foreign}/os-volume_attachments");
+    member.post(&path, &json!({ "volumeAttachment": { "volumeId": backup } })).is(404);
 }
 
 /// Sends a request without a flavor, networks or groups.
