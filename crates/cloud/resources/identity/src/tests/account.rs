@@ -73,6 +73,8 @@ async fn recovery_code_works_once_and_only_with_the_password() {
     assert!(log_in(Some(PASSWORD), &codes[0]).await);
     assert!(!log_in(Some(PASSWORD), &codes[0]).await && !log_in(Some(PASSWORD), &replaced[1]).await);
     assert_eq!(account.read_status().await.unwrap().recovery_codes, Some(codes.len() - 1));
+    cloud.enrol(&token, PASSWORD, NewDevice { secret: SECRET, passcode: &cloud.passcode() }).await.unwrap();
+    assert!(!log_in(Some(PASSWORD), &codes[1]).await, "a code outlasts its device");
 }
 
 #[tokio::test]
