@@ -4,6 +4,8 @@ use proto::operator::v1::HostTask;
 
 pub(super) const REBOOT: &str = "host reboot";
 const STATUS: &str = "storage status";
+/// The value that sets a flag. Others are refused, since `false` must not share a LAN with all projects.
+const SET: &str = "1";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -61,7 +63,7 @@ pub(super) fn list_arguments(task: &HostTask, mode: Mode) -> Result<Vec<String>,
     for (name, value) in task.options.iter().filter(|(_, value)| !value.is_empty()) {
         if permitted.options.contains(&name.as_str()) {
             arguments.push(format!("--{name}={value}"));
-        } else if permitted.flags.contains(&name.as_str()) {
+        } else if permitted.flags.contains(&name.as_str()) && value == SET {
             arguments.push(format!("--{name}"));
         } else if permitted.argument == Some(name.as_str()) {
             positional = vec!["--".to_owned(), value.clone()];
@@ -96,6 +98,9 @@ mod tests {
         }
         for option in ["yes", "home", "unlock-key", "disk=x --yes"] {
             assert_eq!(build("storage setup", &[(option, "1")], Mode::Plan), Err(Refusal::Option(option.to_owned())));
+        }
+        for value in ["false", "0", "no"] {
+            assert_eq!(build("lan connect", &[("share", value)], Mode::Plan), Err(Refusal::Option("share".to_owned())));
         }
     }
 }
