@@ -22,6 +22,10 @@ fn locate(node: &str) -> String {
     format!("/var/lib/ceph/mon/ceph-{node}")
 }
 
+fn locate_manager(node: &str) -> String {
+    format!("/var/lib/ceph/mgr/ceph-{node}")
+}
+
 /// Whether this host has a monitor.
 pub fn exists() -> bool {
     conf::read().ok().flatten().is_some_and(|own| Path::new(&locate(&own.node)).exists())
@@ -87,7 +91,7 @@ pub(super) fn ensure(node: &str) -> Result<(), CephError> {
     let members = cluster::read_monitors()?;
     if !members.monitors.contains_key(node) {
         // A monitor that was removed refuses to start.
-        set_aside(node)?;
+        discard(node)?;
     }
     if !exists() {
         format(node, |staging| {
@@ -110,7 +114,7 @@ pub(super) fn ensure(node: &str) -> Result<(), CephError> {
         "mds",
         "allow *",
     ])?;
-    let dir = format!("/var/lib/ceph/mgr/ceph-{node}");
+    let dir = locate_manager(node);
     conf::write_keyring(&format!("{dir}/keyring"), &name, &key)?;
     programs::give_to_ceph(&dir)?;
     programs::enable(MANAGER_UNIT)
@@ -125,19 +129,29 @@ fn wait_for_quorum(node: &str) -> Result<(), CephError> {
     waited.map_err(|error| CephError::Timeout(format!("{error}. {hint}")))
 }
 
-/// Stops the monitor of a host that is no longer in the map, and removes the administrator's key.
+/// Stops the monitor of a host that is no longer in the map, and deletes all keys that a plain node does not have.
 pub(super) fn retire(node: &str) -> Result<(), CephError> {
-    set_aside(node)?;
-    programs::run("rm", &["-f", conf::ADMIN_KEYRING]).map(drop)
+    discard(node)?;
+    programs::run("rm", &["-rf", &locate_manager(node), conf::ADMIN_KEYRING]).map(drop)
 }
 
-fn set_aside(node: &str) -> Result<(), CephError> {
+/// Stops a monitor that is not in the map, and deletes its store, which has every key of the cluster.
+fn discard(node: &str) -> Result<(), CephError> {
     let dir = locate(node);
-    if !Path::new(&dir).exists() {
-        return Ok(());
+    if Path::new(&dir).exists() {
+        [MANAGER_UNIT, MONITOR_UNIT].into_iter().try_for_each(programs::disable)?;
     }
-    [MANAGER_UNIT, MONITOR_UNIT].into_iter().try_for_each(programs::disable)?;
-    programs::run("mv", &["--backup=numbered", "--no-target-directory", &dir, &format!("{dir}.removed")]).map(drop)
+    delete_store(&dir)
+}
+
+/// A kill never leaves part of the store at `dir`, where a monitor would start from it.
+fn delete_store(dir: &str) -> Result<(), CephError> {
+    let staging = format!("{dir}.new");
+    programs::run("rm", &["-rf", &staging])?;
+    if Path::new(dir).exists() {
+        qemu::files::rename_synced(Path::new(dir), Path::new(&staging)).map_err(CephError::of_file(dir))?;
+    }
+    programs::run("rm", &["-rf", &staging]).map(drop)
 }
 
 /// Moves this host's monitor and manager to the address that their units have now.
@@ -199,4 +213,23 @@ pub fn read_status(node: &str) -> Result<MonitorStatus, CephError> {
         socket.take(u32::from_be_bytes(length).into()).read_to_string(&mut reply).map(|_| reply)
     };
     programs::parse("mon_status", &ask().map_err(CephError::of_file(&path))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removed_monitor_leaves_no_key() {
+        // The last two are the states after a kill.
+        for present in [&["ceph-c3"][..], &["ceph-c3.new"], &["ceph-c3", "ceph-c3.new"]] {
+            let root = tempfile::tempdir().unwrap();
+            for name in present {
+                std::fs::create_dir(root.path().join(name)).unwrap();
+                std::fs::write(root.path().join(name).join("keyring"), "[mon.]").unwrap();
+            }
+            delete_store(root.path().join("ceph-c3").to_str().unwrap()).unwrap();
+            assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 0, "{present:?}");
+        }
+    }
 }
