@@ -17,7 +17,7 @@ mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use self::announcements::{BGP, DNS_RECORDS};
+pub(crate) use self::announcements::{AMPHORAE, BGP, DNS_RECORDS};
 pub use self::estimate::{Demand, Downtime};
 pub use self::leave::AmbiguousLeave;
 pub(crate) use self::leave::check_leave;
@@ -167,7 +167,7 @@ impl Planner<'_> {
             .iter()
             .map(|document| document.id.as_str())
             .chain(survey.notes.iter().map(|note| note.id.as_str()));
-        let consents = [DNS_RECORDS, BGP, logins::CONSENT];
+        let consents = [DNS_RECORDS, BGP, AMPHORAE, logins::CONSENT];
         let known: BTreeSet<&str> = ids.chain(survey.services.iter().map(String::as_str)).chain(consents).collect();
         let unknown = self.options.leave.iter().filter(|id| !known.contains(id.as_str()));
         unknown

@@ -130,7 +130,7 @@ pub struct ImportFlags {
     /// Import servers with empty ephemeral disks, instead of adopting or refusing them.
     #[arg(long)]
     pub discard_ephemeral: bool,
-    /// Leave this resource in the source, or all resources of a service type such as `dns`. `dns-records`, `bgp` and `logins` accept those differences. Repeatable.
+    /// Leave this resource in the source, or all resources of a service type such as `dns`. `dns-records`, `bgp`, `amphorae` and `logins` accept those differences. Repeatable.
     #[arg(long, value_name = "ID", value_delimiter = ',')]
     pub leave: Vec<String>,
 }

@@ -120,7 +120,8 @@ impl State {
             ["compute", "servers", id, "action"] => self.act_on_server(id, &request.body),
             ["octavia", "lbaas", name, id] => self.access(&format!("octavia/lbaas/{name}"), id, request),
             [service, name, id]
-                if !name.starts_with("OS-") && !matches!(name, "lbaas" | "qos" | "scheduler-stats" | "vpn") =>
+                if !name.starts_with("OS-")
+                    && !matches!(name, "lbaas" | "octavia" | "qos" | "scheduler-stats" | "vpn") =>
             {
                 self.access(&format!("{service}/{name}"), id, request)
             }

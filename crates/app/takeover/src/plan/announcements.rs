@@ -1,5 +1,5 @@
 //! Names the DNS records and BGP routes that Neutron publishes for a project. They end with its cutover or its commit, and
-//! the cell publishes neither.
+//! the cell publishes neither. Also names the VIPs that Octavia may announce again after the cutover.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +7,13 @@ use super::report::Note;
 use crate::document::{Document, Inventory, ItemKind};
 use crate::findings::Verdict;
 use crate::json::{get_list, get_text};
-use crate::neutron::{is_physical, stays};
+use crate::neutron::{IS_NEEDED, IS_OF_AMPHORA, is_physical, stays};
 use crate::source::{Call, Source, SourceError};
 
 /// The values of `--leave` that accept the loss.
 pub(crate) const DNS_RECORDS: &str = "dns-records";
 pub(crate) const BGP: &str = "bgp";
+pub(crate) const AMPHORAE: &str = "amphorae";
 
 /// `wanted` has the documents that are to be imported.
 pub(super) fn list(source: &Source, wanted: &Inventory, leave: &BTreeSet<String>) -> Result<Vec<Note>, SourceError> {
@@ -56,7 +57,20 @@ pub(super) fn list(source: &Source, wanted: &Inventory, leave: &BTreeSet<String>
             );
         }
     }
+    // Octavia's API can prevent no failover, and a new amphora gets an enabled port.
+    let text = "if Octavia replaces the amphora before the commit, both clouds answer for its addresses. Stop \
+                octavia-health-manager until then";
+    for port in moving().filter(|document| is_exposed_amphora_port(wanted, document)) {
+        notes.push(describe(AMPHORAE, "amphora port", port, port.name().to_owned(), text));
+    }
     Ok(notes)
+}
+
+/// Whether `document` connects an amphora to a network that the cell's servers reach too.
+fn is_exposed_amphora_port(all: &Inventory, document: &Document) -> bool {
+    let is_exposed = |network: &Document| is_physical(&network.body) || network.body[IS_NEEDED] == true;
+    document.body[IS_OF_AMPHORA] == true
+        && all.get(ItemKind::Network, get_text(&document.body, "network_id")).is_none_or(is_exposed)
 }
 
 /// The name that Neutron publishes for a floating IP, or for the addresses of a port.

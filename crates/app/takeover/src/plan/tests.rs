@@ -167,6 +167,25 @@ fn load_balancer_is_refused_without_its_certificate() {
 }
 
 #[test]
+fn exposed_amphora_blocks_until_its_failover_is_accepted() {
+    const AMPHORA_SERVER: &str = "7b0c1d52-3f6e-4c1a-9d55-0a4e6f1b2c3d";
+    for (network, blockers) in [(OFFICE, 1), (LAN, 0)] {
+        let mock = MockSource::start();
+        add_balancer(&mut mock.state(), "amphora");
+        let amphora = json!({ "id": "1", "compute_id": AMPHORA_SERVER, "loadbalancer_id": BALANCER });
+        mock.state().insert("octavia/octavia/amphorae", amphora);
+        let mut port = network.build_port(LAB, 77);
+        port["device_id"] = AMPHORA_SERVER.into();
+        port["device_owner"] = "compute:nova".into();
+        mock.state().insert("network/ports", port);
+        let plan = plan_leaving(&mock, &["shop"], &[]);
+        assert_eq!(count_blockers(&plan, "octavia-health-manager"), blockers, "{plan}");
+        let plan = plan_leaving(&mock, &["shop"], &[AMPHORAE]);
+        assert!(plan.groups[0].is_ready, "{plan}");
+    }
+}
+
+#[test]
 fn dns_records_and_bgp_block_until_they_are_accepted() {
     let mock = MockSource::start();
     add_router(&mut mock.state());
