@@ -149,7 +149,9 @@ impl Images {
         let Ok(()) = self.collect_pages().await else { return again };
         self.state.awaiting.lock().retain(|hash, _| !index.referenced.contains_key(hash));
         if index.complete {
-            let unnamed = index.held_by(&self.context.name).filter(|hash| !index.referenced.contains_key(hash));
+            let mut unnamed = self.state.removing.lock().clone();
+            unnamed.extend(index.held_by(&self.context.name));
+            unnamed.retain(|hash| !index.referenced.contains_key(hash));
             for hash in unnamed {
                 let _blob_lock = self.blob_lock.lock().await;
                 if !self.remove_if_unnamed(hash).await {

@@ -317,8 +317,11 @@ impl Images {
     /// Commits the removal of this service's replica, provided that `retainers` hold the blob, and deletes the file.
     /// The caller holds the blob lock.
     pub(crate) async fn drop_replica(&self, hash: Sha256, retainers: &[&str]) -> Result<(), ReplicaError> {
+        self.state.removing.lock().insert(hash);
         self.remove_record(hash, retainers).await?;
-        Ok(self.blobs.remove(hash).await?)
+        self.blobs.remove(hash).await?;
+        self.state.removing.lock().remove(&hash);
+        Ok(())
     }
 
     /// The commit of [`Images::drop_replica`].

@@ -19,6 +19,8 @@ pub(crate) struct ReconcilerState {
     pub(crate) pins: Mutex<BTreeMap<Sha256, usize>>,
     /// Blobs that this service was asked to hold, until an image references them, with the time of the request.
     pub(crate) awaiting: Mutex<BTreeMap<Sha256, (Mono, BlobPin)>>,
+    /// Blobs whose removal has begun. After a failure their files may have no record, so no pass would find them.
+    pub(crate) removing: Mutex<BTreeSet<Sha256>>,
     /// Permits for pulls.
     pub(crate) pulls: Semaphore,
     /// Wakes the reconciler after something has ended.
@@ -35,6 +37,7 @@ impl Default for ReconcilerState {
         ReconcilerState {
             pins: Mutex::default(),
             awaiting: Mutex::default(),
+            removing: Mutex::default(),
             pulls: Semaphore::new(PULLS_MAX),
             wakeup: Arc::default(),
             bucket_uploads: Mutex::default(),
