@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use backup_schedule::Schedule;
 use backup_schedule::protection::{OffsiteCopy, Protection};
+use backup_schedule::{Schedule, Subject};
 use parking_lot::Mutex;
 use servers::AcceptError;
 use store::Record;
@@ -57,12 +57,18 @@ impl ScheduleCase {
         cell.outside.sleep(POLL * 5).await;
         for _ in 0..2 {
             set_due(cell, Duration::ZERO).await;
-            wait_for_backup(cell).await;
+            wait_for_backup(cell, self).await;
         }
         if self == ScheduleCase::Automatic {
             report_offsite_copy(cell).await;
         }
         set_due(cell, LEAD).await;
+    }
+
+    /// Once the server is deleted, its volume gets an automatic schedule of its own.
+    fn find_schedule(self, cell: &Cell) -> Option<Schedule> {
+        let is_of_volume = |schedule: &Schedule| matches!(schedule.subject, Subject::Volume(_));
+        records::<Schedule>(cell).into_iter().find(|schedule| is_of_volume(schedule) == (self == ScheduleCase::Volume))
     }
 
     async fn set_policy(self, cell: &Cell, oracle: &Mutex<Oracle>) {
@@ -97,10 +103,10 @@ impl ScheduleCase {
     }
 
     pub(super) async fn execute(self, cell: &Cell) {
-        let earlier = records::<Schedule>(cell).pop().map(|schedule| schedule.backups).unwrap_or_default();
+        let earlier = self.find_schedule(cell).map(|schedule| schedule.backups).unwrap_or_default();
         assert_eq!(earlier.len(), 2, "the earlier backups have not succeeded");
         // A fault may delete the server.
-        let Some(schedule) = wait_for_backup(cell).await else { return };
+        let Some(schedule) = wait_for_backup(cell, self).await else { return };
         let retained = if schedule.failure.is_some() { &earlier[..] } else { &earlier[1..] };
         let is_once = schedule.backups.len() == 2 && schedule.backups.starts_with(retained);
         // A backup that is deleted with its server is neither a success nor a failure.
@@ -115,7 +121,7 @@ impl ScheduleCase {
     }
 
     pub(super) fn missed(self, cell: &Cell) -> Option<String> {
-        let schedule = records::<Schedule>(cell).pop();
+        let schedule = self.find_schedule(cell);
         let is_done = schedule.as_ref().is_some_and(|it| {
             it.failure.is_none()
                 && matches!(it.backups[..], [older, newer] if newer.started.apparent_since(older.started) >= LEAD)
@@ -165,11 +171,11 @@ async fn set_due(cell: &Cell, lead: Duration) {
 }
 
 /// Waits until the due backup has ended and the retention was applied; `None` if the schedule was removed.
-async fn wait_for_backup(cell: &Cell) -> Option<Schedule> {
+async fn wait_for_backup(cell: &Cell, case: ScheduleCase) -> Option<Schedule> {
     for _ in 0..POLLS_MAX {
         content::write(cell);
         // An automatic schedule outlasts its subject, without a policy.
-        let schedule = records::<Schedule>(cell).pop().filter(|schedule| !schedule.policy.is_empty())?;
+        let schedule = case.find_schedule(cell).filter(|schedule| !schedule.policy.is_empty())?;
         if schedule.due.is_some_and(|due| due.apparent_since(cell.outside.wall()) > LEAD * 2)
             && schedule.running.is_none()
             && !schedule.needs_pruning
