@@ -11,14 +11,21 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use pki::{Identity, Role};
+use rpc::Server;
 use store::{CommitError, Entry, Key, KeyRange, Txn, View};
+use store_remote::forward::RemoteWriters;
+use telemetry::Ring;
+use telemetry::metrics::Metrics;
 use tokio::sync::oneshot;
+use tonic::service::Routes;
 use world::World;
 
 use crate::cell::Cell;
 use crate::churn::Counts;
 use crate::disk::SimDisk;
 use crate::exec::Process;
+use crate::net::Quirk;
 use crate::rng::Rng;
 use crate::store::etcd::{EtcdFault, SimEtcd};
 use crate::store::slow_load::SlowLoad;
@@ -37,6 +44,8 @@ const PAGE_PAUSE_MAX: Duration = Duration::from_millis(40);
 const OFFSET_US: (u64, u64) = (0, 40_000);
 /// The delay of a late write, which races with the commit that resolves its outcome.
 const LATE_US: (u64, u64) = (100, 100_000);
+/// The delay of a late or repeated batch of forwarded transactions: up to more than its sender waits.
+const FORWARD_DELAY_US: (u64, u64) = (100_000, 2_000_000);
 /// All faults end within this time.
 const HEALING: Duration = Duration::from_secs(10);
 
@@ -65,6 +74,8 @@ struct Host {
     process: Process,
     world: World,
     view: Arc<View>,
+    /// The markers of its transactions with an unknown outcome. None may be applied after a later one was answered.
+    abandoned: Arc<Mutex<Vec<Key>>>,
 }
 
 /// The state that the tasks of the scenario share.
@@ -83,7 +94,7 @@ pub(crate) async fn run(cell: Arc<Cell>) -> (Vec<String>, Counts) {
     let follower = Arc::clone(&checker);
     let etcd = SimEtcd::new(&cell.exec, &cell.net, &cell.doubts, Box::new(move |batch| follower.lock().follow(batch)));
     let scene = Arc::new(Scene { cell, etcd, checker, counts: Mutex::default() });
-    let mut hosts = NAMES.map(|name| scene.start(name));
+    let mut hosts = NAMES.map(|name| scene.start(name, &mut rng));
     for _ in 0..ROUNDS {
         if scene.checker.lock().violations.is_empty() {
             scene.run_round(&mut hosts, &mut rng).await;
@@ -96,19 +107,27 @@ pub(crate) async fn run(cell: Arc<Cell>) -> (Vec<String>, Counts) {
 }
 
 impl Scene {
-    fn start(&self, name: &str) -> Host {
-        let Cell { exec, paths, .. } = &*self.cell;
+    fn start(&self, name: &str, rng: &mut Rng) -> Host {
+        let Cell { exec, paths, net, .. } = &*self.cell;
         exec.note(name, "start", "");
         let (process, world) = exec.process(name, &SimDisk::new(exec.seed(), name));
         let engine = self.etcd.open(process, &world, paths);
         let store = SlowLoad::new(&world, Arc::new(engine.clone()), PAGE_PAUSE_MAX, paths);
         let view = View::opening(&world, Arc::new(store), Vec::new());
         engine.attach(&view);
+        // The others stand for the previous release.
+        if rng.chance(3, 4) {
+            let ring = Ring::new(&world, name);
+            let routes = Routes::new(store_remote::forward::service(&world, Arc::new(engine.clone())));
+            net.listen(name, process, Server::new(&ring, &Metrics::default(), rpc::Limits::default(), routes));
+            let identity = Identity { cell: "sim".into(), role: Role::Control, name: name.into() };
+            engine.share_writer(name, RemoteWriters::new(&net.peers(process, identity), &ring));
+        }
         let loading = Arc::clone(&view);
         world.spawn("load", async move {
             loading.complete().await;
         });
-        Host { process, world, view }
+        Host { process, world, view, abandoned: Arc::default() }
     }
 
     async fn run_round(self: &Arc<Self>, hosts: &mut [Host], rng: &mut Rng) {
@@ -125,8 +144,9 @@ impl Scene {
         if rng.chance(1, 2) {
             let victim = rng.index(hosts.len());
             self.cell.exec.kill(hosts[victim].process);
+            self.cell.net.died(hosts[victim].process);
             self.counts.lock().kills += 1;
-            hosts[victim] = self.start(NAMES[victim]);
+            hosts[victim] = self.start(NAMES[victim], rng);
             self.spawn_reads(&hosts[victim], rng);
         }
         join_all(race).await;
@@ -148,6 +168,9 @@ impl Scene {
         hosts.iter().for_each(|host| self.spawn_reads(host, rng));
         self.cell.outside.sleep(draw_offset(rng)).await;
         self.counts.lock().faults += 1;
+        let delay = rng.span_nanos(FORWARD_DELAY_US.0, FORWARD_DELAY_US.1);
+        let quirk = *rng.pick(&[Quirk::LoseRequest, Quirk::LoseAnswer, Quirk::Late(delay), Quirk::Again(delay)]);
+        self.cell.net.quirk(NAMES[rng.index(NAMES.len())], quirk);
         if rng.chance(1, 2) {
             let fault = *rng.pick(&EtcdFault::ALL);
             let client = *rng.pick(&NAMES);
@@ -164,13 +187,13 @@ impl Scene {
     fn spawn_clients(self: &Arc<Self>, host: &Host, load: Load, rng: &mut Rng) -> Vec<oneshot::Receiver<()>> {
         let spawn = |_| {
             let scene = Arc::clone(self);
-            let view = Arc::clone(&host.view);
+            let sender = host.clone();
             let mut rng = Rng::new(rng.draw(), "client");
             let (running, ended) = oneshot::channel();
             host.world.spawn("client", async move {
                 for _ in 0..load.transactions {
                     let txn = draw_txn(&scene.checker.lock(), load, &mut rng);
-                    scene.commit(&view, txn).await;
+                    scene.commit(&sender, txn).await;
                 }
                 drop(running);
             });
@@ -180,9 +203,15 @@ impl Scene {
     }
 
     /// Returns whether `txn` was acknowledged.
-    async fn commit(&self, view: &View, mut txn: Txn) -> bool {
+    async fn commit(&self, host: &Host, mut txn: Txn) -> bool {
         let marker = self.checker.lock().submit(&mut txn);
-        let response = view.store().commit(txn).await;
+        let abandoned = host.abandoned.lock().clone();
+        let response = host.view.store().commit(txn).await;
+        match response {
+            Err(CommitError::Unknown { .. }) => host.abandoned.lock().push(marker.clone()),
+            Err(CommitError::NotNow { .. }) => {}
+            Ok(_) | Err(_) => self.checker.lock().forbid(&abandoned),
+        }
         self.cell.exec.note("client", "commit", &format!("{marker}: {response:?}"));
         self.checker.lock().check_response(&marker, &response);
         let mut counts = self.counts.lock();
@@ -226,8 +255,9 @@ impl Scene {
         self.cell.net.set_lossless(true);
         self.etcd.heal();
         self.cell.outside.sleep(HEALING).await;
-        for (name, Host { view, .. }) in NAMES.iter().zip(hosts) {
-            if !(view.is_complete() && self.commit(view, Txn::new()).await && self.read(view, &KeyRange::all()).await) {
+        for (name, host) in NAMES.iter().zip(hosts) {
+            let view = &host.view;
+            if !(view.is_complete() && self.commit(host, Txn::new()).await && self.read(view, &KeyRange::all()).await) {
                 self.checker.lock().violations.push(format!("{name} has not recovered"));
             }
         }
@@ -299,7 +329,12 @@ mod tests {
 
     #[test]
     fn bugs_in_merging_and_loading_are_found() {
-        for (bug, symptom) in [(Bug::TrustsLaggingView, "does not hold"), (Bug::LoadRevivesDeleted, "a view differs")] {
+        let bugs = [
+            (Bug::TrustsLaggingView, "does not hold"),
+            (Bug::LoadRevivesDeleted, "a view differs"),
+            (Bug::ForwardedCommitIsUnfenced, "was refused or abandoned"),
+        ];
+        for (bug, symptom) in bugs {
             let mut complaints =
                 SEEDS.flat_map(|seed| run::scenario(Scenario::Merging, seed, Some(bug), false).complaints);
             assert!(complaints.any(|complaint| complaint.contains(symptom)), "{} survives", bug.name());

@@ -48,7 +48,7 @@ pub fn hunt(bug: Bug) -> Option<Detection> {
     if matches!(bug, Bug::ExpiresByWallClock | Bug::ScheduleStaysAhead | Bug::SweepRevocationsByWallClock) {
         return by_storm(bug, Scenario::Clocks, FEW.start..MORE.end);
     }
-    if matches!(bug, Bug::TrustsLaggingView | Bug::LoadRevivesDeleted) {
+    if matches!(bug, Bug::TrustsLaggingView | Bug::LoadRevivesDeleted | Bug::ForwardedCommitIsUnfenced) {
         return by_storm(bug, Scenario::Merging, FEW.start..MORE.end);
     }
     if let Some(found) = only_in(bug).and_then(single) {

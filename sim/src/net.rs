@@ -32,7 +32,8 @@ use crate::exec::{Exec, Process};
 use crate::rng::Rng;
 
 use call::{Call, Caller, Item};
-use faults::{Faults, Quirk};
+use faults::Faults;
+pub(crate) use faults::Quirk;
 
 /// The range of a message's latency, in microseconds.
 const DELAY_US: (u64, u64) = (20, 3_000);

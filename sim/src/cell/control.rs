@@ -25,6 +25,7 @@ use store::engine::Engine;
 use store::{Store, View};
 use store_etcd::EtcdStore;
 use store_remote::RemoteStore;
+use store_remote::forward::RemoteWriters;
 use telemetry::metrics::Metrics;
 use telemetry::{Cx, Ring};
 use tonic::service::Routes;
@@ -243,6 +244,10 @@ impl ControlProcess {
 
         let view = view.complete().await;
         routes = routes.add_service(store_remote::views::service(&view));
+        if let Some(etcd) = &etcd {
+            routes = routes.add_service(store_remote::forward::service(world, Arc::new(etcd.clone())));
+            etcd.share_writer(&cell.size.control.identity(*daemon).name, RemoteWriters::new(peers, ring));
+        }
         let mut local_scheduler = None;
         if self.plays(Role::Scheduler) {
             let scheduler = Scheduler::start(scheduler::Context {

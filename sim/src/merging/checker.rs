@@ -56,6 +56,13 @@ impl Checker {
         marker
     }
 
+    /// The transactions with these markers must not be applied from now on.
+    pub(super) fn forbid(&mut self, markers: &[Key]) {
+        for marker in markers {
+            self.submissions.entry(marker.clone()).and_modify(|submission| submission.is_refused = true);
+        }
+    }
+
     /// Processes one commit.
     pub(super) fn follow(&mut self, batch: &Batch) {
         let violation = self.find_violation(batch);
@@ -70,7 +77,7 @@ impl Checker {
         let mut merged = Vec::new();
         for (marker, submission) in batch.events.iter().filter_map(|event| self.submissions.get_key_value(&event.key)) {
             if submission.is_refused {
-                return Some(format!("applies {marker}, which was refused"));
+                return Some(format!("applies {marker}, which was refused or abandoned"));
             }
             // The marker's own precondition reveals a second application.
             if let Some(failed) = submission.txn.preconditions.iter().find(|it| !holds(it, self.get(it.key()))) {

@@ -57,6 +57,7 @@ bugs! {
     ZerosAreRecords "zeros-are-records" "The zeros at the end of a torn log are parsed as an empty record."
     AuditEntryAfterChange "audit-entry-after-change" "A change and its audit log entry are committed in separate transactions."
     TrustsLaggingView "trusts-lagging-view" "A busy sole writer of etcd trusts that a key is absent although its view lacks writes of other processes."
+    ForwardedCommitIsUnfenced "forwarded-commit-is-unfenced" "A process commits a forwarded transaction that its sender has cancelled."
     LoadRevivesDeleted "load-revives-deleted" "A loading view adds a listed entry that has been deleted since."
     // Identity.
     SweepRevocationsByWallClock "sweep-revocations-by-wall-clock" "Revocations are deleted as soon as the wall clock shows that their tokens have expired."

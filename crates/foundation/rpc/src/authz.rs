@@ -156,6 +156,7 @@ pub const TABLE: &[Rule] = &[
     rule("/mainstay.image.v1.VerifyService/VerifyReplica", &[Role::Api]),
     rule("/mainstay.image.v1.VerifyService/CheckFiles", &[Role::Coordinator]),
     rule("/mainstay.store.v1.ViewService/CompareView", &[Role::Coordinator]),
+    rule("/mainstay.store.v1.ForwardService/CommitBatch", &[Role::Control]),
     rule("/mainstay.store.v1.StoreService/Get", &[Role::Api, Role::Coordinator, Role::Scheduler]),
     rule("/mainstay.store.v1.StoreService/Range", &[Role::Api, Role::Coordinator, Role::Scheduler]),
     endless("/mainstay.store.v1.StoreService/Watch", &[Role::Api, Role::Coordinator, Role::Scheduler]),

@@ -11,20 +11,22 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use store::forward::{ForwardedBatch, Forwarder, SenderFence};
 use store::tally::Tally;
-use store::{CommitError, Key, Revision, Txn, Value, View};
+use store::{CommitError, Key, Revision, Value, View};
 use tokio::sync::{mpsc, oneshot};
-use world::{Mono, World};
+use world::World;
 
 use crate::cluster::CallError;
 use crate::compaction::Compactor;
 use crate::events::{EngineEvent, EventCounts};
-use crate::head_waiters::HeadWaiters;
+use crate::forwarding::{FORWARD_WAIT_MAX, Route};
+use crate::head_waiters::{HeadWaiters, Waiter};
 use crate::keys;
-use crate::merge::{Answer, KeyState, Lane, NextRequest, Outcome, Reply, ValueKind, ViewState};
+use crate::merge::{Answer, KeyState, Lane, NextRequest, Outcome, Reply, Submission, ValueKind, ViewState};
 use crate::pacing::{CommitSample, Pacer};
 use crate::read::Reader;
-use crate::wire::{self, pb};
+use crate::wire::{self, Requester, pb};
 
 /// How long a commit may wait for etcd before it fails as not applied, or with an unknown outcome.
 pub(crate) const COMMIT_WAIT_MAX: Duration = Duration::from_secs(6);
@@ -44,9 +46,7 @@ const FENCES_CLEARED_MAX: usize = 100;
 
 /// A queued transaction, and the channel for its result.
 pub(crate) struct Request {
-    pub(crate) txn: Txn,
-    pub(crate) bytes: usize,
-    pub(crate) until: Mono,
+    pub(crate) submission: Submission,
     pub(crate) reply: oneshot::Sender<Result<Revision, CommitError>>,
 }
 
@@ -59,6 +59,23 @@ pub(crate) struct SharedState {
     pub(crate) may_nest: AtomicBool,
     pub(crate) head_waiters: HeadWaiters,
     pub(crate) events: EventCounts,
+    pub(crate) peers: OnceLock<Peers>,
+}
+
+/// The other processes with which this one shares a writer.
+pub(crate) struct Peers {
+    /// The name under which they reach this one.
+    pub(crate) own: String,
+    pub(crate) forwarder: Arc<dyn Forwarder>,
+}
+
+/// A commit or a forwarded batch whose callers are not answered yet.
+#[derive(Clone, Copy)]
+struct EndedCommit {
+    /// `None`: nothing is known to be applied.
+    revision: Option<Revision>,
+    transactions: usize,
+    took: Duration,
 }
 
 struct Caller {
@@ -74,6 +91,7 @@ pub(crate) struct Committer {
     shared: Arc<SharedState>,
     lane: Lane,
     pacer: Pacer,
+    route: Route,
     /// Distinguishes this committer from all others, of this process and of every other.
     id: String,
     callers: BTreeMap<u64, Caller>,
@@ -98,6 +116,7 @@ impl Committer {
             queue,
             shared,
             pacer: Pacer::default(),
+            route: Route::default(),
             callers: BTreeMap::new(),
             tickets: 0,
             compactor: Compactor::default(),
@@ -110,50 +129,127 @@ impl Committer {
         while self.gather().await {
             let late = self.lane.expire(self.world.now());
             self.answer(late);
-            let (next, refused) = self.next_request();
-            self.answer(refused);
-            let is_commit = matches!(next, NextRequest::Commit { .. });
-            if !is_commit {
-                self.shared.head_waiters.close();
-            }
-            // Before the commit is sent: a later read may have to see a write that follows this commit.
-            let head_waiters = self.shared.head_waiters.take();
-            let begun = self.world.now();
-            let outcome = self.send(&next).await;
-            let outcome = self.check_revision(outcome);
-            let took = self.world.now() - begun;
-            let mut pause = self.pause(&next, &outcome);
-            let done = match &outcome {
-                Outcome::Reply(reply) if reply.succeeded && is_commit => Some(reply.revision),
-                Outcome::Reply(_) | Outcome::NotSent(_) | Outcome::Refused(_) | Outcome::Lost(_) => None,
-            };
-            let answers = self.lane.handle(&next, outcome);
-            if let Some(revision) = done {
-                pause = self.pace(answers.len(), took);
-                for waiter in head_waiters {
-                    let is_answered = waiter.send(self.reader.generation.revision(revision)).is_ok();
-                    self.shared.events.count_if(EngineEvent::ReadByCommit, is_answered);
-                }
-            } else if is_commit {
-                self.pacer.record_failure();
-                // Reads must not wait for the pauses below.
-                self.shared.head_waiters.close();
-                drop(head_waiters);
-            }
-            self.answer(answers);
-            if let Some(revision) = done {
-                self.compact(revision);
-            }
-            if let Some(pause) = pause {
-                self.world.sleep(pause).await;
-            }
-            if self.lane.should_back_off() {
-                self.shared.events.count(EngineEvent::BackOff);
-                self.world.sleep(self.race_pause(took)).await;
-                self.lane.invalidate_counters();
+            let writer = self.route.find_writer(self.world.now()).map(str::to_owned);
+            let shared = Arc::clone(&self.shared);
+            match (writer, shared.peers.get(), self.lane.fence()) {
+                (Some(writer), Some(peers), Some(number)) => self.forward(peers, &writer, number).await,
+                _ => self.request().await,
             }
         }
         self.remove_fence().await;
+    }
+
+    /// Sends one request to etcd.
+    async fn request(&mut self) {
+        let (next, refused) = self.next_request();
+        self.answer(refused);
+        let is_commit = matches!(next, NextRequest::Commit { .. });
+        if !is_commit {
+            self.shared.head_waiters.close();
+        }
+        // Before the commit is sent: a later read may have to see a write that follows this commit.
+        let head_waiters = self.shared.head_waiters.take();
+        let begun = self.world.now();
+        let outcome = self.send(&next).await;
+        let outcome = self.check_revision(outcome);
+        let took = self.world.now() - begun;
+        let mut pause = self.pause(&next, &outcome);
+        let mut done = None;
+        if is_commit && let Outcome::Reply(reply) = &outcome {
+            done = reply.succeeded.then_some(reply.revision);
+            self.record_race(reply);
+        }
+        let answers = self.lane.handle(&next, outcome);
+        if is_commit {
+            let revision = done.map(|revision| self.reader.generation.revision(revision));
+            let ended = EndedCommit { revision, transactions: answers.len(), took };
+            pause = self.end_commit(ended, head_waiters).or(pause);
+        }
+        self.answer(answers);
+        if let Some(revision) = done {
+            self.compact(revision);
+        }
+        if let Some(pause) = pause {
+            self.world.sleep(pause).await;
+        }
+        if self.lane.should_back_off() {
+            self.back_off(took).await;
+        }
+    }
+
+    /// Sends one batch to the process `writer`, while the fence holds `number`.
+    async fn forward(&mut self, peers: &Peers, writer: &str, number: u64) {
+        let returned = self.lane.return_forwarded(|_| true);
+        self.answer(returned);
+        let txns = self.lane.begin_forwarding();
+        let count = txns.len();
+        if count == 0 {
+            return;
+        }
+        // As for a commit of its own: the writer's commit is sent later still.
+        let head_waiters = self.shared.head_waiters.take();
+        let batch = ForwardedBatch { fence: SenderFence { name: self.name_fence(), number }, txns };
+        let begun = self.world.now();
+        let response = peers.forwarder.forward(writer, batch, begun + FORWARD_WAIT_MAX).await;
+        let now = self.world.now();
+        let is_undecided = |result: &Result<Revision, CommitError>| {
+            matches!(result, Err(CommitError::NotNow { .. } | CommitError::Unknown { .. }))
+        };
+        match &response {
+            Ok(results) if results.iter().any(is_undecided) => self.route.record_refusal(),
+            Ok(_) => self.route.record_batch(now),
+            Err(error) => {
+                tracing::info!(writer, %error, "cannot forward transactions, so this process commits its own");
+                self.route.record_failure(now);
+            }
+        }
+        let results = response.unwrap_or_else(|error| vec![Err(error); count]);
+        let revision = results.iter().flatten().copied().max();
+        let answers = self.lane.end_forwarding(results);
+        let ended = EndedCommit { revision, transactions: answers.len(), took: now - begun };
+        let pause = self.end_commit(ended, head_waiters);
+        self.answer(answers);
+        if let Some(pause) = pause {
+            self.world.sleep(pause).await;
+        }
+    }
+
+    /// Tells the route about the response to a commit.
+    fn record_race(&mut self, reply: &Reply) {
+        let Some(peers) = self.shared.peers.get() else { return };
+        if reply.succeeded {
+            self.route.record_commit();
+        // The end of a streak is no race.
+        } else if self.lane.plan().head().is_none() {
+            let winner = reply.last_writer.as_deref().filter(|winner| *winner != peers.own);
+            self.route.record_lost_race(winner, self.world.now());
+        }
+    }
+
+    /// Answers or releases the reads that have waited for a commit, and returns the pause before the next one.
+    fn end_commit(&mut self, commit: EndedCommit, head_waiters: Vec<Waiter>) -> Option<Duration> {
+        let Some(revision) = commit.revision else {
+            self.pacer.record_failure();
+            // Reads must not wait for the pauses that follow.
+            self.shared.head_waiters.close();
+            return None;
+        };
+        let pause = self.pace(commit.transactions, commit.took);
+        for waiter in head_waiters {
+            self.shared.events.count_if(EngineEvent::ReadByCommit, waiter.send(revision).is_ok());
+        }
+        pause
+    }
+
+    /// Pauses after lost races, unless a transaction on other keys waits or arrives.
+    async fn back_off(&mut self, took: Duration) {
+        self.shared.events.count(EngineEvent::BackOff);
+        let until = self.world.now() + self.race_pause(took);
+        while self.lane.has_only_hot_transactions() && self.callers.len() < DEQUEUED_MAX {
+            let Ok(Some(request)) = self.world.timeout_at(until, self.queue.recv()).await else { break };
+            self.accept(request);
+        }
+        self.lane.invalidate_counters();
     }
 
     /// Records a commit of `transactions` whose callers are not answered yet, and returns the pause before the next one.
@@ -210,15 +306,15 @@ impl Committer {
         true
     }
 
-    fn accept(&mut self, request: Request) {
+    fn accept(&mut self, Request { submission, reply }: Request) {
         self.tickets += 1;
-        self.callers.insert(self.tickets, Caller { bytes: request.bytes, reply: request.reply });
-        if request.until <= self.world.now() {
+        self.callers.insert(self.tickets, Caller { bytes: submission.bytes, reply });
+        if submission.until <= self.world.now() {
             // It timed out in the queue, behind slow predecessors.
             let reason = "etcd does not keep up: this commit timed out before it was sent".into();
             return self.answer(vec![(self.tickets, Err(CommitError::NotNow { reason }))]);
         }
-        self.lane.arrive(self.tickets, request.txn, request.bytes, request.until);
+        self.lane.arrive(self.tickets, submission);
     }
 
     fn answer(&mut self, answers: Vec<Answer>) {
@@ -232,7 +328,9 @@ impl Committer {
 
     async fn send(&self, next: &NextRequest) -> Outcome {
         let fence = self.fence();
-        let Some(mut question) = wire::question(next, self.lane.plan(), &self.reader.keys, &fence) else {
+        let keys = &self.reader.keys;
+        let requester = Requester { keys, fence: &fence, writer: self.shared.peers.get().map(|peers| &*peers.own) };
+        let Some(mut question) = wire::question(next, self.lane.plan(), &requester) else {
             return Outcome::NotSent("there is no request to send".into());
         };
         if matches!(next, NextRequest::Register(_)) {
@@ -242,7 +340,7 @@ impl Committer {
             }
         }
         match self.reader.etcd.change(std::mem::take(&mut question.request)).await {
-            Ok(response) => match wire::reply(&question, response) {
+            Ok(response) => match wire::reply(&question, keys, response) {
                 Ok(reply) => Outcome::Reply(reply),
                 // It may have been applied all the same: only the data read along with it was damaged.
                 Err(damaged) => Outcome::Lost(damaged.to_string()),
@@ -261,7 +359,7 @@ impl Committer {
         let request = pb::TxnRequest { success: vec![wire::read(wire::range(fence))], ..pb::TxnRequest::default() };
         match self.reader.etcd.read(request).await.map(|response| wire::fence(&mut wire::ranges(response.responses))) {
             Ok(Some((number, revision))) if number == write => {
-                Outcome::Reply(Reply { succeeded: true, revision, seen: Vec::new(), fence: None })
+                Outcome::Reply(Reply { succeeded: true, revision, ..Reply::default() })
             }
             Ok(_) => Outcome::Refused(CallError::Full.to_string()),
             Err(error) => Outcome::Lost(error.to_string()),
@@ -285,8 +383,12 @@ impl Committer {
         }
     }
 
+    fn name_fence(&self) -> String {
+        format!("{}/{}", self.id, self.lane.incarnation())
+    }
+
     fn fence(&self) -> Bytes {
-        self.reader.keys.fence(&self.id, self.lane.incarnation())
+        self.reader.keys.fence(&self.name_fence())
     }
 
     /// Fences of committers that ended long ago.

@@ -36,11 +36,15 @@ pub enum EngineEvent {
     FenceCancelled,
     /// etcd has answered a commit with "no space", which leaves its outcome to the fence.
     NoSpace,
+    /// A batch of transactions that another process has committed for this one.
+    Forwarded,
+    /// A forwarded batch with an unknown outcome, which the fence then cancels.
+    ForwardLost,
 }
 
 impl EngineEvent {
     /// Every event.
-    pub const ALL: [EngineEvent; 14] = [
+    pub const ALL: [EngineEvent; 16] = [
         EngineEvent::Commit,
         EngineEvent::Merged,
         EngineEvent::Nested,
@@ -55,6 +59,8 @@ impl EngineEvent {
         EngineEvent::FenceApplied,
         EngineEvent::FenceCancelled,
         EngineEvent::NoSpace,
+        EngineEvent::Forwarded,
+        EngineEvent::ForwardLost,
     ];
 
     /// Its label in metrics.
@@ -74,6 +80,8 @@ impl EngineEvent {
             EngineEvent::FenceApplied => "fence_applied",
             EngineEvent::FenceCancelled => "fence_cancelled",
             EngineEvent::NoSpace => "no_space",
+            EngineEvent::Forwarded => "forwarded",
+            EngineEvent::ForwardLost => "forward_lost",
         }
     }
 }

@@ -14,7 +14,7 @@ use world::World;
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// A waiting read. If this is dropped, the read asks etcd itself.
-type Waiter = oneshot::Sender<Revision>;
+pub(crate) type Waiter = oneshot::Sender<Revision>;
 
 /// The reads that wait for a commit that has not been sent yet.
 #[derive(Default)]

@@ -3,7 +3,8 @@
 //! All keys of a cell begin with its prefix, so that cells and other applications can share an etcd. Below it are
 //! `committer/ID/INCARNATION`, the fences; `data/KEY`, the port's entries; and `head`, which every commit writes. They
 //! sort in that order, so that data and head form one range for a watch. The head's value is the least number of events
-//! of its commit, followed by its [`Author`]. Release 0.3.0 writes only the number, and takes a longer value for zero.
+//! of its commit, followed by its [`Author`] and, after a zero byte, the name under which that process accepts forwarded
+//! transactions. Release 0.3.0 writes only the number, and takes a longer value for zero.
 //!
 //! The first byte of a value in `data/` is its kind, so that records and counters do not mix and etcd can compare kinds.
 
@@ -33,6 +34,8 @@ pub(crate) struct Author {
     pub(crate) fence: Bytes,
     /// The number that it wrote there.
     pub(crate) number: u64,
+    /// The name of its process, if that accepts forwarded transactions.
+    pub(crate) writer: Option<String>,
 }
 
 /// The names of one cell's keys.
@@ -69,14 +72,19 @@ impl Keys {
     /// The head's value for a commit with at least `events_min` events.
     pub(crate) fn encode_head(&self, events_min: u64, author: &Author) -> Bytes {
         let fence = author.fence.strip_prefix(&self.prefix[..]).unwrap_or_default();
-        [&events_min.to_be_bytes()[..], &author.number.to_be_bytes()[..], fence].concat().into()
+        let writer = author.writer.as_deref().unwrap_or_default().as_bytes();
+        [&events_min.to_be_bytes()[..], &author.number.to_be_bytes()[..], fence, &[0], writer].concat().into()
     }
 
     /// The author in a value of the head, if it names one.
     pub(crate) fn parse_author(&self, head: &[u8]) -> Option<Author> {
         let (_events_min, rest) = head.split_first_chunk::<8>()?;
-        let (number, fence) = rest.split_first_chunk::<8>()?;
-        Some(Author { fence: self.join(fence, b""), number: u64::from_be_bytes(*number) })
+        let (number, rest) = rest.split_first_chunk::<8>()?;
+        let mut names = rest.splitn(2, |byte| *byte == 0);
+        let fence = self.join(names.next()?, b"");
+        let writer =
+            names.next().filter(|name| !name.is_empty()).map(|name| String::from_utf8_lossy(name).into_owned());
+        Some(Author { fence, number: u64::from_be_bytes(*number), writer })
     }
 
     /// Sorts before the watched range.
@@ -94,8 +102,8 @@ impl Keys {
         self.join(b"cell/lock", b"")
     }
 
-    pub(crate) fn fence(&self, committer: &str, incarnation: u64) -> Bytes {
-        self.join(COMMITTER, format!("{committer}/{incarnation}").as_bytes())
+    pub(crate) fn fence(&self, name: &str) -> Bytes {
+        self.join(COMMITTER, name.as_bytes())
     }
 
     /// The range of all fences, with an exclusive end.

@@ -9,6 +9,7 @@
 //!   interpret its response.
 //! - `commit`: the I/O around it. `read`, `snapshot`, `watch`: the rest of the port. `compaction`: when history is removed.
 //!   `gap`: the checks of a watch. `pacing`, `head_waiters`: fewer requests under load.
+//!   `forwarding`: when another process commits for this one.
 //!   `layout`, `walk`: the ranges that large reads request. `events`: counts of the shortcuts.
 //! - `cluster`, `member`, `connection`, `endpoint`: calls with failover between members. `health`: when to fail over.
 //!   `wire`: etcd's messages. `history`: refuses an etcd that was set back.
@@ -26,6 +27,7 @@ mod connection;
 mod discovery;
 mod endpoint;
 mod events;
+mod forwarding;
 mod gap;
 mod generation;
 mod head_waiters;

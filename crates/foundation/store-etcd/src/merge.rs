@@ -4,10 +4,12 @@
 //! - `decide`: evaluates one transaction against that cache.
 //! - `plan`: an etcd transaction under construction.
 //! - `streak`: the comparisons that a sole writer can omit.
+//! - `hot_counters`: isolates the transactions that keep losing races.
 //! - `lane`: the committer's state machine: chooses requests and interprets responses.
 
 mod decide;
 mod facts;
+mod hot_counters;
 mod lane;
 mod plan;
 mod streak;
@@ -16,5 +18,5 @@ mod streak;
 mod tests;
 
 pub(crate) use facts::{KeyState, ValueKind, ViewState};
-pub(crate) use lane::{Answer, Lane, NextRequest, Outcome, Reply};
+pub(crate) use lane::{Answer, Lane, NextRequest, Outcome, Reply, Submission};
 pub(crate) use plan::{Change, Comparison, NESTED_LIST_MAX, Plan};

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use store::engine::{WAITING_BYTES_MAX, WAITING_COMMITS_MAX};
+use store::forward::{BatchResults, BatchWriter, ForwardedBatch, Forwarder, SenderFence};
 use store::heads::Heads;
 use store::port::Snapshot;
 use store::{CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Store, Txn, View, Watch, WatchError};
@@ -13,11 +14,12 @@ use tokio::sync::{mpsc, oneshot};
 use world::World;
 
 use crate::cluster::Cluster;
-use crate::commit::{COMMIT_WAIT_MAX, Committer, Request, SharedState};
+use crate::commit::{COMMIT_WAIT_MAX, Committer, Peers, Request, SharedState};
 use crate::endpoint::Endpoint;
 use crate::events::EventCounts;
 use crate::history::HistoryBreak;
 use crate::keys::Keys;
+use crate::merge::Submission;
 use crate::read::Reader;
 use crate::revision::{GENERATION_MAX, Generation};
 use crate::settings::{OpenError, Settings};
@@ -108,6 +110,12 @@ impl EtcdStore {
         self.shared.may_nest.store(true, Ordering::Relaxed);
     }
 
+    /// Lets the committer forward transactions to a process that keeps winning races against it, and offers the same to
+    /// others. They must reach this store's [`BatchWriter`] under the name `own`. Only the first call counts.
+    pub fn share_writer(&self, own: &str, forwarder: Arc<dyn Forwarder>) {
+        let _first_stays = self.shared.peers.set(Peers { own: own.to_owned(), forwarder });
+    }
+
     /// The counts of the committer's shortcuts and recoveries.
     pub fn events(&self) -> EventCounts {
         self.shared.events.clone()
@@ -118,8 +126,26 @@ impl EtcdStore {
         self.reader.etcd.history.wait_for_break().await
     }
 
+    /// Queues `txn` at once, and returns the future of its result.
+    fn submit(
+        &self,
+        txn: Txn,
+        sender: Option<Arc<SenderFence>>,
+    ) -> impl Future<Output = Result<Revision, CommitError>> + use<> {
+        let (reply, answer) = oneshot::channel();
+        let until = self.world.now() + COMMIT_WAIT_MAX;
+        let queued = txn
+            .weigh()
+            .map_err(CommitError::Invalid)
+            .and_then(|bytes| self.enqueue(Request { submission: Submission { txn, bytes, until, sender }, reply }));
+        async move {
+            queued?;
+            answer.await.unwrap_or_else(|_| Err(CommitError::Unknown { reason: "the committer ended".into() }))
+        }
+    }
+
     fn enqueue(&self, request: Request) -> Result<(), CommitError> {
-        let bytes = request.bytes;
+        let bytes = request.submission.bytes;
         let waiting = self.shared.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
         let reason = if waiting > WAITING_BYTES_MAX {
             format!("{waiting} bytes of transactions are already queued")
@@ -134,6 +160,20 @@ impl EtcdStore {
         };
         self.shared.waiting_bytes.fetch_sub(bytes, Ordering::Relaxed);
         Err(CommitError::NotNow { reason })
+    }
+}
+
+#[async_trait]
+impl BatchWriter for EtcdStore {
+    async fn commit_batch(&self, ForwardedBatch { fence, txns }: ForwardedBatch) -> BatchResults {
+        let sender = Arc::new(fence);
+        // All are queued before the first is awaited, so that they can share a commit.
+        let queued: Vec<_> = txns.into_iter().map(|txn| self.submit(txn, Some(Arc::clone(&sender)))).collect();
+        let mut results = Vec::with_capacity(queued.len());
+        for result in queued {
+            results.push(result.await);
+        }
+        results
     }
 }
 
@@ -156,10 +196,7 @@ impl Store for EtcdStore {
     }
 
     async fn commit(&self, txn: Txn) -> Result<Revision, CommitError> {
-        let bytes = txn.weigh().map_err(CommitError::Invalid)?;
-        let (reply, answer) = oneshot::channel();
-        self.enqueue(Request { txn, bytes, reply, until: self.world.now() + COMMIT_WAIT_MAX })?;
-        answer.await.unwrap_or_else(|_| Err(CommitError::Unknown { reason: "the committer ended".into() }))
+        self.submit(txn, None).await
     }
 
     async fn head(&self) -> Result<Revision, ReadError> {

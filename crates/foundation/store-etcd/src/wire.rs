@@ -1,6 +1,8 @@
 //! etcd's messages, and the one place where the committer's decisions are converted into them.
 
 use bytes::Bytes;
+use planted::Bug;
+use store::forward::SenderFence;
 use store::{Key, Value};
 
 use crate::keys::{self, Author, ForeignValue, Keys};
@@ -21,9 +23,19 @@ use pb::response_op::Response;
 /// A transaction for etcd, with the keys that its response will contain.
 pub(crate) struct EtcdTxn {
     pub(crate) request: pb::TxnRequest,
-    /// The keys read on success, and on failure. The fence, if it is read, comes last.
+    /// The keys read on success, and on failure. The fence follows them if it is read.
     on_success: Vec<(Key, bool)>,
     on_failure: Vec<(Key, bool)>,
+    /// The fences of other processes, which a commit's failure reads next. The head may follow.
+    senders: Vec<SenderFence>,
+}
+
+/// The committer that sends a request.
+pub(crate) struct Requester<'a> {
+    pub(crate) keys: &'a Keys,
+    pub(crate) fence: &'a Bytes,
+    /// See [`Author::writer`].
+    pub(crate) writer: Option<&'a str>,
 }
 
 pub(crate) fn range(key: Bytes) -> pb::RangeRequest {
@@ -89,9 +101,11 @@ fn ask(keys: &Keys, (key, value): &(Key, bool)) -> pb::RequestOp {
     read(pb::RangeRequest { keys_only: !value, ..range(keys.data(key)) })
 }
 
-/// The transaction for `next`, if any; `fence` is the committer's key.
-pub(crate) fn question(next: &NextRequest, plan: &Plan, keys: &Keys, fence: &Bytes) -> Option<EtcdTxn> {
+/// The transaction for `next`, if any.
+pub(crate) fn question(next: &NextRequest, plan: &Plan, requester: &Requester<'_>) -> Option<EtcdTxn> {
+    let Requester { keys, fence, writer } = *requester;
     let mut request = pb::TxnRequest::default();
+    let mut senders = Vec::new();
     let (mut held, mut failed) = (Vec::new(), Vec::new());
     match next {
         NextRequest::Idle => return None,
@@ -115,6 +129,10 @@ pub(crate) fn question(next: &NextRequest, plan: &Plan, keys: &Keys, fence: &Byt
             request.compare.extend(plan.head().map(|head| comparison(keys.head(), Comparison::Modified(head))));
             request.compare.extend(plan.comparisons().map(|(key, what)| comparison(keys.data(key), what)));
             request.compare.push(is_value(fence.clone(), number(*expect)));
+            if !planted::is(Bug::ForwardedCommitIsUnfenced) {
+                senders = plan.senders().to_vec();
+            }
+            request.compare.extend(senders.iter().map(|it| is_value(keys.fence(&it.name), number(it.number))));
             request.success = held.iter().map(|asked| ask(keys, asked)).collect();
             let changes = plan.changes().map(|(key, change)| match change {
                 Change::Put(value) => put(keys.data(key), keys::record(value)),
@@ -126,15 +144,18 @@ pub(crate) fn question(next: &NextRequest, plan: &Plan, keys: &Keys, fence: &Byt
             } else {
                 request.success.extend(changes);
             }
-            let author = Author { fence: fence.clone(), number: *write };
+            let author = Author { fence: fence.clone(), number: *write, writer: writer.map(str::to_owned) };
             // Never nested: every release of etcd checks the user's rights and its own quota for these two.
             request.success.push(put(keys.head(), keys.encode_head(plan.events_min() as u64, &author)));
             request.success.push(put(fence.clone(), number(*write)));
             request.failure = failed.iter().map(|asked| ask(keys, asked)).collect();
             request.failure.push(read(range(fence.clone())));
+            request.failure.extend(senders.iter().map(|sender| read(range(keys.fence(&sender.name)))));
+            // The end of a streak is no race, and so has no winner.
+            request.failure.extend(plan.head().is_none().then(|| read(range(keys.head()))));
         }
     }
-    Some(EtcdTxn { request, on_success: held, on_failure: failed })
+    Some(EtcdTxn { request, on_success: held, on_failure: failed, senders })
 }
 
 /// The range responses of a transaction, in the order of the requests.
@@ -146,7 +167,7 @@ pub(crate) fn ranges(responses: Vec<pb::ResponseOp>) -> impl Iterator<Item = pb:
 }
 
 /// Decodes the response to `question`.
-pub(crate) fn reply(question: &EtcdTxn, response: pb::TxnResponse) -> Result<Reply, ForeignValue> {
+pub(crate) fn reply(question: &EtcdTxn, keys: &Keys, response: pb::TxnResponse) -> Result<Reply, ForeignValue> {
     let held = response.succeeded;
     let revision = keys::number(response.header.map_or(0, |header| header.revision));
     let asked = if held { &question.on_success } else { &question.on_failure };
@@ -156,7 +177,14 @@ pub(crate) fn reply(question: &EtcdTxn, response: pb::TxnResponse) -> Result<Rep
         let kv = found.next().and_then(|range| range.kvs.into_iter().next());
         seen.push((key.clone(), kv.map_or(Ok(KeyState::Absent), |kv| key_state(&kv, *value))?));
     }
-    Ok(Reply { succeeded: held, revision, seen, fence: fence(&mut found) })
+    let mut reply = Reply { succeeded: held, revision, seen, fence: fence(&mut found), ..Reply::default() };
+    if !held {
+        let is_cancelled = |sender: &&SenderFence| fence(&mut found).is_none_or(|(number, _)| number != sender.number);
+        reply.cancelled = question.senders.iter().filter(is_cancelled).cloned().collect();
+        let head = found.next().and_then(|range| range.kvs.into_iter().next());
+        reply.last_writer = head.and_then(|head| keys.parse_author(&head.value)?.writer);
+    }
+    Ok(reply)
 }
 
 /// The fence's number and the revision that wrote it, if the next range has it.

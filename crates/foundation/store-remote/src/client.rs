@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use proto::store::v1 as wire;
 use proto::store::v1::commit_response::Outcome;
 use proto::store::v1::store_service_client::StoreServiceClient;
-use rpc::{Channel, Peers, Target, Verdict};
+use rpc::{Channel, Peers, Target};
 use store::heads::Heads;
 use store::port::Snapshot;
 use store::{Batch, CommitError, Entry, Key, KeyRange, Page, ReadError, Revision, Store, Txn, Watch, WatchError};
@@ -64,16 +64,8 @@ impl Remote {
     }
 
     async fn commit(&self, txn: Txn, place: RequestSequence) -> Result<wire::CommitResponse, CommitError> {
-        match self.client().commit(convert::txn_to_wire(txn, place)).await {
-            Ok(response) => Ok(response.into_inner()),
-            Err(status) => {
-                let error = rpc::Error::from(status);
-                Err(match error.verdict {
-                    Verdict::No | Verdict::NotNow => CommitError::NotNow { reason: error.reason },
-                    Verdict::Unknown => CommitError::Unknown { reason: error.reason },
-                })
-            }
-        }
+        let response = self.client().commit(convert::txn_to_wire(txn, Some(place))).await;
+        Ok(response.map_err(convert::outcome_from_status)?.into_inner())
     }
 
     async fn head(self) -> Result<Revision, ReadError> {

@@ -65,7 +65,7 @@ pub(crate) fn batch_from_wire(batch: wire::Batch) -> Result<Batch, InvalidMessag
     Ok(Batch { revision: Revision::from_u64(batch.revision), events })
 }
 
-pub(crate) fn txn_to_wire(txn: Txn, sequence: RequestSequence) -> wire::CommitRequest {
+pub(crate) fn txn_to_wire(txn: Txn, sequence: Option<RequestSequence>) -> wire::CommitRequest {
     let precondition = |precondition: Precondition| {
         let key = precondition.key().to_bytes();
         let condition = match precondition {
@@ -88,12 +88,21 @@ pub(crate) fn txn_to_wire(txn: Txn, sequence: RequestSequence) -> wire::CommitRe
     wire::CommitRequest {
         preconditions: txn.preconditions.into_iter().map(precondition).collect(),
         operations: txn.ops.into_iter().map(operation).collect(),
-        position: Some(wire::RequestPosition {
-            incarnation: sequence.incarnation,
-            client: sequence.client,
-            number: sequence.number,
-            waits_from: sequence.waits_from,
-        }),
+        position: sequence.map(sequence_to_wire),
+    }
+}
+
+pub(crate) fn sequence_to_wire(sequence: RequestSequence) -> wire::RequestPosition {
+    let RequestSequence { incarnation, client, number, waits_from } = sequence;
+    wire::RequestPosition { incarnation, client, number, waits_from }
+}
+
+/// The outcome of a commit whose call has failed.
+pub(crate) fn outcome_from_status(status: tonic::Status) -> CommitError {
+    let error = rpc::Error::from(status);
+    match error.verdict {
+        rpc::Verdict::No | rpc::Verdict::NotNow => CommitError::NotNow { reason: error.reason },
+        rpc::Verdict::Unknown => CommitError::Unknown { reason: error.reason },
     }
 }
 

@@ -7,6 +7,7 @@
 //! - [`service`]: a store as a gRPC service. [`restricted_service`] also checks each written key against the caller's role.
 //! - [`RemoteStore`]: that service as a store.
 //! - [`views`]: the service that compares a process's view with the store, on any engine.
+//! - [`forward`]: the service and the client by which processes on etcd share one writer.
 //! - `convert`: the one place where wire types and the port's types meet.
 //! - `fence`: rejects late commits.
 //!
@@ -16,6 +17,7 @@
 mod client;
 mod convert;
 mod fence;
+pub mod forward;
 mod service;
 pub mod views;
 

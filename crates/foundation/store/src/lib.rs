@@ -11,6 +11,7 @@
 //! - [`view`]: all records of a process in memory, fed by one watch, with indexes and linearizable reads. [`View::decide`]: the
 //!   way to change them.
 //! - [`commit_hook`]: additions to transactions that another part of the process commits.
+//! - [`forward`]: transactions that another process commits.
 //! - [`conformance`]: the tests that every engine must pass.
 //! - [`memory`]: a store for tests of code that uses one. [`double`]: stores that lose answers, for the same.
 //!
@@ -24,6 +25,7 @@ mod dictionary;
 pub mod double;
 pub mod engine;
 pub mod fields;
+pub mod forward;
 pub mod heads;
 pub mod list_index;
 pub mod memory;

@@ -314,6 +314,10 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
 
     let mut routes = key_services::add_services(&process, keyring, process.base.routes.clone());
     routes = routes.add_service(store_remote::views::service(view));
+    // The other roles may not write all keys, so they can commit for no other process.
+    if let Some(etcd) = etcd.as_ref().filter(|_| membership.own.role == Role::Control) {
+        routes = routes.add_service(store_remote::forward::service(world, Arc::new(etcd.clone())));
+    }
     if engine.is_some() {
         let rights = super::write_rights::for_embedded_store();
         let file = plan.home.path(storage::FILE);
@@ -397,6 +401,9 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
 
     server.started(routes.prepare());
     process.base.serve_here();
+    if let Some(etcd) = etcd.as_ref().filter(|_| membership.own.role == Role::Control) {
+        etcd.share_writer(&membership.own.name, store_remote::forward::RemoteWriters::new(&membership.peers, ring));
+    }
     if plan.has(Role::Coordinator) {
         // Take over operations only once this process can reach its own roles.
         let coordinator = start_coordinator(&process, view, &sessions, scheduler)?;

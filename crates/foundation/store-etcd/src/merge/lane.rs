@@ -11,13 +11,18 @@
 //! number and writes a new one. If that succeeds, the lost one was not applied and never will be; otherwise the fence
 //! shows that it was applied, and when.
 
-use std::collections::VecDeque;
+mod forwarded;
 
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use store::forward::SenderFence;
 use store::{CommitError, Revision, Txn};
 use world::Mono;
 
 use super::decide::{Verdict, decide};
 use super::facts::{Facts, KeyState, ValueKind, ViewState};
+use super::hot_counters::{Group, HotCounters};
 use super::plan::{Change, Plan, Strategy};
 use super::streak::{LOADED_TRANSACTIONS, Streak};
 use crate::events::{EngineEvent, EventCounts};
@@ -25,16 +30,30 @@ use crate::revision::Generation;
 
 /// Transactions examined for one commit: more would hardly fit.
 const EXAMINED_MAX: usize = 256;
+/// The lost races in a row after which their counters are hot, and the committer backs off. After the first, the cache is
+/// fresh and an immediate retry is worthwhile.
+const LOST_RACES_MAX: u32 = 2;
 
-/// A waiting transaction.
+/// A transaction that a caller wants to commit.
 #[derive(Debug)]
-pub(crate) struct PendingTxn {
-    /// Identifies it to the caller that waits for the answer.
-    pub(crate) ticket: u64,
+pub(crate) struct Submission {
     pub(crate) txn: Txn,
     pub(crate) bytes: usize,
     /// Its deadline.
     pub(crate) until: Mono,
+    /// The fence of the process that has forwarded it.
+    pub(crate) sender: Option<Arc<SenderFence>>,
+}
+
+/// A waiting transaction.
+#[derive(Debug)]
+struct PendingTxn {
+    /// Identifies it to the caller that waits for the answer.
+    ticket: u64,
+    txn: Txn,
+    bytes: usize,
+    until: Mono,
+    sender: Option<Arc<SenderFence>>,
     /// The number of the newest request when it arrived.
     arrived_at: u64,
     /// Whether it was in a commit that failed because of others.
@@ -73,7 +92,7 @@ pub(crate) enum Outcome {
 }
 
 /// etcd's answer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Reply {
     /// Whether the comparisons held.
     pub(crate) succeeded: bool,
@@ -83,6 +102,10 @@ pub(crate) struct Reply {
     pub(crate) seen: Vec<(store::Key, KeyState)>,
     /// The fence's number and the revision that wrote it, if it was read and is there.
     pub(crate) fence: Option<(u64, u64)>,
+    /// After a commit's failure: the process that has committed last, if it accepts forwarded transactions.
+    pub(crate) last_writer: Option<String>,
+    /// After a commit's failure: the compared fences of other processes that have changed.
+    pub(crate) cancelled: Vec<SenderFence>,
 }
 
 /// The known state of the fence.
@@ -126,6 +149,7 @@ pub(crate) struct Lane {
     numbers: u64,
     /// Commits in a row that failed because another committer was faster.
     lost_races: u32,
+    hot_counters: HotCounters,
     /// The last reason why etcd was unavailable.
     last_error: String,
     events: EventCounts,
@@ -145,6 +169,7 @@ impl Lane {
             asked: 0,
             numbers: 0,
             lost_races: 0,
+            hot_counters: HotCounters::default(),
             last_error: String::new(),
             events: EventCounts::default(),
         }
@@ -166,8 +191,9 @@ impl Lane {
     }
 
     /// Adds a transaction whose caller waits.
-    pub(crate) fn arrive(&mut self, ticket: u64, txn: Txn, bytes: usize, until: Mono) {
-        self.waiting.push_back(PendingTxn { ticket, txn, bytes, until, arrived_at: self.asked, delayed: false });
+    pub(crate) fn arrive(&mut self, ticket: u64, Submission { txn, bytes, until, sender }: Submission) {
+        let arrived_at = self.asked;
+        self.waiting.push_back(PendingTxn { ticket, txn, bytes, until, sender, arrived_at, delayed: false });
     }
 
     /// Whether no caller waits and no outcome is unknown.
@@ -193,10 +219,14 @@ impl Lane {
         self.incarnation += 1;
     }
 
-    /// Whether two races in a row were lost. After the first, the cache is fresh and an immediate retry is worthwhile;
-    /// further ones would waste etcd writes.
+    /// Whether further attempts would waste etcd writes.
     pub(crate) fn should_back_off(&self) -> bool {
-        self.lost_races >= 2
+        self.lost_races >= LOST_RACES_MAX
+    }
+
+    /// Whether a backoff would delay no transaction on other keys.
+    pub(crate) fn has_only_hot_transactions(&self) -> bool {
+        self.waiting.iter().all(|one| self.hot_counters.classify(&one.txn) == Group::Hot)
     }
 
     /// Invalidates the cached counters after a backoff, during which others have changed them.
@@ -231,8 +261,10 @@ impl Lane {
         let (mut members, mut answers) = (Vec::new(), Vec::new());
         let mut rest = VecDeque::with_capacity(self.waiting.len());
         let mut full = false;
+        let group = self.hot_counters.take_turn(self.waiting.iter().map(|one| &one.txn));
+        let has_turn = |one: &PendingTxn| self.hot_counters.classify(&one.txn) == group;
         // The cause of the failure is known for the delayed transactions. Newcomers might cause another one.
-        let careful = self.waiting.iter().take(EXAMINED_MAX).any(|one| one.delayed);
+        let careful = self.waiting.iter().any(|one| one.delayed && has_turn(one));
         let streak = self.streak.filter(|streak| !careful && view.is_some_and(|view| streak.is_reliable(view.as_of)));
         let strategy = match streak {
             Some(streak) => Strategy::SoleWriter { head: streak.last },
@@ -241,15 +273,18 @@ impl Lane {
         };
         let trusted_view = view.filter(|_| self.waiting.len() >= LOADED_TRANSACTIONS);
         let mut plan = Plan::new(strategy, self.may_nest);
-        for _ in 0..EXAMINED_MAX {
+        let mut examined = 0;
+        while examined < EXAMINED_MAX {
             let Some(one) = self.waiting.pop_front() else { break };
-            if careful && !one.delayed {
+            if !has_turn(&one) || (careful && !one.delayed) {
                 rest.push_back(one);
                 continue;
             }
+            examined += 1;
             match decide(&one.txn, one.arrived_at, (&self.facts, view), &plan, self.generation) {
                 Verdict::Join(mut part) => {
                     part.bytes = one.bytes;
+                    part.sender.clone_from(&one.sender);
                     if let Some(streak) = streak {
                         streak.reduce(&mut part, &self.facts, trusted_view);
                     }
@@ -338,7 +373,6 @@ impl Lane {
             self.learn(reply.seen, reply.revision);
             return self.done(reply.revision);
         }
-        self.learn(reply.seen, reply.revision);
         self.streak = None;
         // Any commit changes the head, so that failure is no sign of a conflict. The next attempt counts as the first.
         let is_conflict = self.flight.plan.head().is_none();
@@ -350,7 +384,14 @@ impl Lane {
         } else {
             self.cleared();
         }
-        Vec::new()
+        let is_starved = self.should_back_off();
+        if is_starved {
+            let lost = reply.seen.iter().filter(|(key, state)| self.flight.plan.has_outdated_counter(key, *state));
+            self.hot_counters.add(lost.map(|(key, _)| key.clone()));
+        }
+        self.learn(reply.seen, reply.revision);
+        // A batch is answered as a whole, so one starving transaction would delay all others of its sender.
+        self.return_forwarded(|sender| is_starved || reply.cancelled.contains(sender))
     }
 
     fn count_applied_commit(&self) {
@@ -370,7 +411,10 @@ impl Lane {
         self.streak = Some(Streak::extend(self.streak, number));
         for (key, change) in self.flight.plan.changes() {
             let state = match change {
-                Change::Sum(sum) => KeyState::Present { modified: number, kind: ValueKind::Counter(*sum) },
+                Change::Sum(sum) => {
+                    self.hot_counters.remove(key);
+                    KeyState::Present { modified: number, kind: ValueKind::Counter(*sum) }
+                }
                 // Without a view, nothing would correct it when another committer changes the record.
                 Change::Put(_) | Change::Delete if !self.flight.has_view => {
                     self.facts.forget(key, number);

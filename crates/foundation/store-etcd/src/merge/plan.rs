@@ -1,9 +1,11 @@
 //! An etcd transaction that merges several of ours, within etcd's limits.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use store::Key;
+use store::forward::SenderFence;
 
 use super::facts::{KeyState, ValueKind};
 
@@ -15,9 +17,11 @@ pub(crate) const NESTED_LIST_MAX: usize = 8;
 const NESTED_CHANGES_MAX: usize = 896;
 /// Operations that every commit needs for itself: the head and the fence.
 const OWN: usize = 2;
+/// The fences of other processes in one commit. With the largest transaction, they still fit into a list.
+const SENDERS_MAX: usize = 8;
 /// Bytes of keys and values after which no more transactions are merged. etcd takes 1.5 MiB, and each key is in up to three
 /// lists; a single transaction is within the port's limits and always fits.
-const BYTES_MAX: usize = 768 * 1024;
+pub(super) const BYTES_MAX: usize = 768 * 1024;
 
 /// A comparison that etcd makes before it applies a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -80,6 +84,8 @@ pub(super) struct Part {
     pub(super) existing: Vec<Key>,
     pub(super) elisions: Elisions,
     pub(super) bytes: usize,
+    /// The fence of the process that has forwarded it.
+    pub(super) sender: Option<Arc<SenderFence>>,
 }
 
 /// The kinds of comparisons that a [streak](super::streak) has removed.
@@ -108,6 +114,8 @@ struct Lengths {
     changes: usize,
     asks: usize,
     failure_reads: usize,
+    /// Each is compared, and read on failure.
+    senders: usize,
 }
 
 /// A transaction for etcd.
@@ -124,6 +132,7 @@ pub(crate) struct Plan {
     pub(super) elisions: Elisions,
     strategy: Strategy,
     may_nest: bool,
+    senders: Vec<SenderFence>,
 }
 
 impl Plan {
@@ -144,8 +153,8 @@ impl Plan {
         self.changes.len() + self.asks.len() + OWN > LIST_MAX
     }
 
-    fn fits(&self, Lengths { comparisons, changes, asks, failure_reads }: Lengths) -> bool {
-        let longest_with = |writes: usize| comparisons.max(failure_reads).max(asks + writes) + OWN;
+    fn fits(&self, Lengths { comparisons, changes, asks, failure_reads, senders }: Lengths) -> bool {
+        let longest_with = |writes: usize| (comparisons.max(failure_reads) + senders).max(asks + writes) + OWN;
         let fits_nested = longest_with(changes.div_ceil(NESTED_LIST_MAX)) + NESTED_LIST_MAX <= LIST_MAX;
         longest_with(changes) <= LIST_MAX || (self.may_nest && fits_nested && changes <= NESTED_CHANGES_MAX)
     }
@@ -167,11 +176,14 @@ impl Plan {
         let fresh = |(key, _): &&(Key, Change)| !self.changes.contains_key(key);
         let changes = self.changes.len() + part.changes.iter().filter(fresh).count();
         let failure_reads = self.reads_with(part.comparisons.iter().map(|(key, _)| key));
-        let lengths = Lengths { comparisons, changes, asks: self.asks.len(), failure_reads };
+        let new_sender = part.sender.as_deref().filter(|sender| !self.senders.contains(sender));
+        let senders = self.senders.len() + usize::from(new_sender.is_some());
+        let lengths = Lengths { comparisons, changes, asks: self.asks.len(), failure_reads, senders };
         let first = self.changes.is_empty() && self.asks.is_empty();
-        if !first && (!self.fits(lengths) || self.bytes + part.bytes > BYTES_MAX) {
+        if !first && (!self.fits(lengths) || senders > SENDERS_MAX || self.bytes + part.bytes > BYTES_MAX) {
             return false;
         }
+        self.senders.extend(new_sender.cloned());
         for (key, comparison) in part.comparisons {
             let is_new = self.comparisons.entry(key).or_default().insert(comparison);
             self.comparison_count += usize::from(is_new);
@@ -188,7 +200,13 @@ impl Plan {
     pub(super) fn ask(&mut self, keys: BTreeMap<Key, bool>) -> bool {
         let asks = self.asks.len() + keys.keys().filter(|key| !self.asks.contains_key(*key)).count();
         let failure_reads = self.reads_with(keys.keys());
-        let lengths = Lengths { comparisons: self.comparison_count, changes: self.changes.len(), asks, failure_reads };
+        let lengths = Lengths {
+            comparisons: self.comparison_count,
+            changes: self.changes.len(),
+            asks,
+            failure_reads,
+            senders: self.senders.len(),
+        };
         if !self.fits(lengths) {
             return false;
         }
@@ -220,6 +238,18 @@ impl Plan {
         self.comparisons
             .iter()
             .flat_map(|(key, comparisons)| comparisons.iter().map(move |comparison| (key, *comparison)))
+    }
+
+    /// The fences that must be unchanged.
+    pub(crate) fn senders(&self) -> &[SenderFence] {
+        &self.senders
+    }
+
+    /// Whether `key` is a counter that this plan has assumed in another state.
+    pub(super) fn has_outdated_counter(&self, key: &Key, state: KeyState) -> bool {
+        let mut comparisons = self.comparisons.get(key).into_iter().flatten();
+        matches!(state, KeyState::Present { kind: ValueKind::Counter(_), .. })
+            && comparisons.any(|comparison| !comparison.holds_for(state))
     }
 
     /// The changes to apply if the comparisons hold.

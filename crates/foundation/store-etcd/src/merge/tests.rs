@@ -1,5 +1,6 @@
 //! The committer's logic, against a minimal model of etcd.
 
+mod contention;
 mod model;
 mod streaks;
 
@@ -8,7 +9,7 @@ use std::time::Duration;
 use store::{CommitError, Key, Revision, Txn, TxnError};
 use world::Mono;
 
-use super::{Answer, Lane, NextRequest, Outcome, ViewState};
+use super::{Answer, Lane, NextRequest, Outcome, Submission, ViewState};
 use crate::revision::Generation;
 use model::Model;
 
@@ -37,6 +38,10 @@ fn conflict(index: usize, name: &str) -> Result<Revision, CommitError> {
     Err(CommitError::Conflict { index, key: key(name) })
 }
 
+fn build_submission(txn: Txn, until: Mono) -> Submission {
+    Submission { bytes: txn.weigh().unwrap(), txn, until, sender: None }
+}
+
 /// A committer, its fence's name in the model, and its results.
 struct TestCommitter {
     lane: Lane,
@@ -63,8 +68,7 @@ impl TestCommitter {
 
     fn submit(&mut self, txn: Txn) -> u64 {
         self.tickets += 1;
-        let bytes = txn.weigh().unwrap();
-        self.lane.arrive(self.tickets, txn, bytes, UNTIL);
+        self.lane.arrive(self.tickets, build_submission(txn, UNTIL));
         self.tickets
     }
 
@@ -308,10 +312,10 @@ fn late_commits_are_unknown_and_unsent_ones_refused() {
     let mut etcd = Model::default();
     let mut one = TestCommitter::ready("one", &mut etcd);
     let soon = Mono::START + Duration::from_secs(1);
-    one.lane.arrive(100, create("a"), 1, soon);
+    one.lane.arrive(100, build_submission(create("a"), soon));
     let lost = one.next();
     one.handle(&lost, Outcome::Lost("no quorum".into()));
-    one.lane.arrive(101, create("b"), 1, soon);
+    one.lane.arrive(101, build_submission(create("b"), soon));
     let settle = one.next();
     one.handle(&settle, Outcome::NotSent("no quorum".into()));
     assert!(one.lane.expire(Mono::START).is_empty());

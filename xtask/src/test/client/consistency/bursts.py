@@ -2,7 +2,7 @@
 
 import time
 from functools import partial
-from threading import Thread
+from threading import Event, Thread
 
 from history import Resource
 from lab import Lab, run_together
@@ -15,6 +15,8 @@ BURST_CLIENTS = 40
 PORT_ADDRESSES = 5
 # Less than the timeout of a call to etcd.
 DELAY_SECONDS_MAX = 1.5
+# More than a process waits for the one to which it has forwarded transactions.
+WRITER_PAUSE_SECONDS = 1.0
 
 
 def claim_address(lab: Lab, host: int, number: int) -> None:
@@ -82,3 +84,29 @@ def race(lab: Lab) -> None:
             link.delay = lab.random.uniform(0, 0.04)
             link.commit_faults.append(lab.random.choice(list(CommitFault)))
         run_together(*(partial(create_ports, host) for host in HOSTS * 2))
+
+
+def pause_writer(lab: Lab) -> None:
+    """All processes change one counter until they share a writer. Then each is paused, with the others' transactions."""
+    ports = lab.tenants.ports
+    has_ended = Event()
+
+    def replace_ports(host: int) -> None:
+        while not has_ended.is_set():
+            ports.create(host, lab.random)
+            for port in ports.read(host).resources[:1]:
+                ports.delete(host, port)
+
+    def pause_each() -> None:
+        try:
+            for _ in lab.repeat_until("forwarded", "forward_lost"):
+                for host in HOSTS:
+                    time.sleep(WRITER_PAUSE_SECONDS)
+                    with lab.cluster.controls[host].pause():
+                        time.sleep(WRITER_PAUSE_SECONDS)
+        finally:
+            has_ended.set()
+
+    for link in lab.cluster.links.values():
+        link.delay = lab.random.uniform(0.01, 0.04)
+    run_together(pause_each, *(partial(replace_ports, host) for host in HOSTS * 2))

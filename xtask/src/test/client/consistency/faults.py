@@ -205,5 +205,6 @@ FAULTS: dict[str, Callable[[Lab], None]] = {
         restores.restore_in_place,
         bursts.disturb_sole_writer,
         bursts.race,
+        bursts.pause_writer,
     ]
 }

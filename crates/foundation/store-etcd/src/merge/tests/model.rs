@@ -9,7 +9,7 @@ use prost::Message;
 use crate::keys::{self, Keys};
 use crate::merge::{KeyState, NextRequest, Plan, Reply};
 use crate::model::{EtcdModel, count_operations};
-use crate::wire::{self, EtcdTxn, mvccpb, pb};
+use crate::wire::{self, EtcdTxn, Requester, mvccpb, pb};
 
 /// The state of an etcd. A clone serves as a view: it shares the history, and reads it at its own revision.
 #[derive(Clone, Default)]
@@ -29,7 +29,8 @@ impl Model {
     /// The request that `next` sends.
     pub(super) fn prepared(&self, name: &'static str, next: &NextRequest, plan: &Plan) -> EtcdTxn {
         let incarnation = self.incarnations.get(name).copied().unwrap_or(0);
-        wire::question(next, plan, &cell(), &cell().fence(name, incarnation)).unwrap()
+        let fence = cell().fence(&format!("{name}/{incarnation}"));
+        wire::question(next, plan, &Requester { keys: &cell(), fence: &fence, writer: Some(name) }).unwrap()
     }
 
     /// Applies the request for `next`, and returns the reply.
@@ -40,7 +41,7 @@ impl Model {
 
     pub(super) fn arrives(&mut self, question: &EtcdTxn) -> Reply {
         let response = self.txn(&question.request);
-        wire::reply(question, response).unwrap()
+        wire::reply(question, &cell(), response).unwrap()
     }
 
     /// Removes all fences; the committer continues with its next one.
