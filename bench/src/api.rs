@@ -49,16 +49,36 @@ impl Admin {
 
     /// Logs in to the cell of `home`, which listens on `address`.
     pub async fn at(home: &Path, address: SocketAddr) -> anyhow::Result<Admin> {
+        let mut admin = Admin::log_in(home, address).await?;
+        admin.image = text(&admin.get("/image/v2/images?name=tiny").await?, "/images/0/id")?;
+        Ok(admin)
+    }
+
+    /// The same for a cell that `mainstay dev` has not filled. Creates an image for fake nodes.
+    pub async fn of_empty_cell(home: &Path, address: SocketAddr) -> anyhow::Result<Admin> {
+        let mut admin = Admin::log_in(home, address).await?;
+        let image =
+            json!({ "name": "blank", "disk_format": "raw", "container_format": "bare", "visibility": "public" });
+        admin.image = text(&admin.send(Method::POST, "/image/v2/images", &image).await?, "/id")?;
+        let mut upload = admin.connect().await?;
+        upload.set_header("content-type", http::HeaderValue::from_static("application/octet-stream"));
+        upload
+            .ask(Method::PUT, &format!("/image/v2/images/{}/file", admin.image), vec![0; 8192].into())
+            .await?
+            .is(204)?;
+        Ok(admin)
+    }
+
+    /// The result has no image yet.
+    async fn log_in(home: &Path, address: SocketAddr) -> anyhow::Result<Admin> {
         let authority = std::fs::read(harness::home::authority(home))?;
         let endpoint = Endpoint::new(address, &authority)?;
         let mut anonymous = endpoint.connect(None).await?;
         let answer = anonymous.ask(Method::POST, "/identity/v3/auth/tokens", login(home)).await?.is(201)?;
         let token = subject_token(&answer)?;
         let project = text(&answer.json()?, "/token/project/id")?;
-        let mut connection = endpoint.connect(Some(&token)).await?;
-        let images = connection.get("/image/v2/images?name=tiny").await?.is(200)?.json()?;
-        let image = text(&images, "/images/0/id")?;
-        Ok(Admin { endpoint, token, connection, project, image })
+        let connection = endpoint.connect(Some(&token)).await?;
+        Ok(Admin { endpoint, token, connection, project, image: String::new() })
     }
 
     /// Replaces its connection, which the API closes when it is idle. A new login would cost a password hash.
@@ -157,11 +177,16 @@ impl Admin {
 
     /// Creates a network with one large subnet, and returns its id.
     pub async fn large_network(&mut self) -> anyhow::Result<String> {
-        let network = json!({ "network": { "name": "large" } });
+        self.large_network_of(&self.project.clone()).await
+    }
+
+    /// The same in another project.
+    pub async fn large_network_of(&mut self, project: &str) -> anyhow::Result<String> {
+        let network = json!({ "network": { "name": "large", "project_id": project } });
         let created = self.send(Method::POST, "/network/v2.0/networks", &network).await?;
         let id = text(&created, "/network/id")?;
         let subnet = json!({ "subnet": {
-            "name": "large", "network_id": id, "ip_version": 4, "cidr": CIDR, "gateway_ip": GATEWAY,
+            "name": "large", "project_id": project, "network_id": id, "ip_version": 4, "cidr": CIDR, "gateway_ip": GATEWAY,
         }});
         self.send(Method::POST, "/network/v2.0/subnets", &subnet).await?;
         Ok(id)

@@ -80,7 +80,7 @@ impl Cell {
         if let Some((name, value)) = variable {
             inner.set_variable(name, value.as_os_str());
         }
-        let etcd = start_etcd(settings.store, inner.dir());
+        let etcd = start_etcd(settings.store, inner.dir())?;
         if let Some(etcd) = &etcd {
             inner.set_options(&["--store", &format!("etcd:{}", etcd.endpoints().join(","))]);
         }
@@ -304,15 +304,15 @@ pub async fn wait_until_ready(process: &mut Process) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts the members that `store` needs: in plain text on loopback, which is not reachable from outside.
-fn start_etcd(store: StoreBackend, dir: &Path) -> Option<Etcd> {
+/// Starts the member that `store` needs: in plain text on loopback, which is not reachable from outside.
+fn start_etcd(store: StoreBackend, dir: &Path) -> anyhow::Result<Option<Etcd>> {
     let options = match store {
-        StoreBackend::Embedded => return None,
+        StoreBackend::Embedded => return Ok(None),
         StoreBackend::Etcd => Options::members(1).quota_bytes(QUOTA_BYTES),
-        StoreBackend::Cluster => Options { has_default_flags: true, ..Options::members(3) },
+        StoreBackend::Cluster => bail!("only `cluster` and `mixed` run on a cluster"),
     };
     let world = OsHost::world(tokio::runtime::Handle::current(), dir);
-    Some(Etcd::start(&world, &options.plain()))
+    Ok(Some(Etcd::start(&world, &options.plain())))
 }
 
 /// Whether a process that is not our child still exists. Its threads may hold its files while its main thread is a zombie.

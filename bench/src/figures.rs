@@ -53,7 +53,7 @@ pub enum Figure {
     Creates,
     /// Creates in consecutive rounds: rate, CPU and memory as the cell fills; then a search, and a list after a restart.
     Rounds,
-    /// Creates on three etcd members with 500 nodes: the rate, and CPU, transactions, keys and bytes per create.
+    /// Creates on a cluster of three control hosts with 500 nodes: the rate, and CPU, transactions, keys and bytes per create.
     Cluster,
     /// The rate of creates with 1,000 nodes, relative to that with 50.
     Nodes,

@@ -130,7 +130,8 @@ impl Connection {
         if let Some((name, value)) = &self.extra_header {
             request = request.header(name, value);
         }
-        if !body.is_empty() {
+        let has_type = self.extra_header.as_ref().is_some_and(|(name, _)| name == http::header::CONTENT_TYPE);
+        if !body.is_empty() && !has_type {
             request = request.header(http::header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         }
         if self.sender.ready().await.is_err() {

@@ -28,6 +28,7 @@
 mod against;
 mod api;
 mod cell;
+mod cluster;
 mod echo;
 mod figures;
 mod fleet;
@@ -113,8 +114,8 @@ pub struct Settings {
     /// Number of concurrent clients that create servers.
     #[arg(long, default_value_t = 64)]
     clients: usize,
-    /// Number of fake nodes in the cell in which servers are created [default: 100; 50 for `rounds`; 500 for
-    /// `cluster`; 1,000 for `nodes`].
+    /// Number of fake nodes in the cell in which servers are created [default: 100; 50 for `rounds`; 500 on a
+    /// cluster; 1,000 for `nodes`].
     #[arg(long)]
     nodes: Option<usize>,
     /// Number of servers for the measurements of a full cell, and for `import`.
@@ -135,6 +136,9 @@ pub struct Settings {
     /// The store backend of the cells.
     #[arg(long, value_enum, default_value = "embedded")]
     store: StoreBackend,
+    /// Spread the clients of a cluster over its three addresses.
+    #[arg(long)]
+    spread: bool,
     /// Directory for the cells' homes; it must be on a disk, not in memory.
     #[arg(long)]
     dir: PathBuf,
@@ -169,7 +173,7 @@ pub enum StoreBackend {
     Embedded,
     /// A single-member etcd on this machine.
     Etcd,
-    /// Three etcd members on this machine, with etcd's default flags.
+    /// The cluster that the manual builds, with three control processes. Only for `mixed`.
     Cluster,
 }
 

@@ -1,15 +1,18 @@
-//! Server creates until ACTIVE on three etcd members: the rate, and the cost of a create for each kind of process.
+//! Server creates until ACTIVE on a cluster: the rate, and the cost of a create for each kind of process.
 //!
 //! etcd's share is counted by its own metrics, so the figures of any two binaries are comparable.
 
-use anyhow::Context;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
-use super::rounds::CreateLoad;
-use crate::cell::{Cell, Plan};
+use anyhow::ensure;
+
+use super::creates::drain;
+use super::rounds::ROUND_SECONDS;
+use crate::cluster::{self, Cluster};
+use crate::http_client::Connection;
 use crate::table::{Aim, Row};
-use crate::{Settings, StoreBackend};
-
-const NODES: usize = 500;
+use crate::{Settings, load};
 
 /// One of etcd's counters.
 struct Counter {
@@ -62,25 +65,38 @@ impl Counter {
 }
 
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
-    let settings = Settings { store: StoreBackend::Cluster, ..settings.clone() };
-    let nodes = settings.nodes.unwrap_or(NODES);
-    let cell = Cell::settled(&settings, Plan::fake(nodes)).await?;
-    let etcd = cell.etcd().context("the cell has no etcd")?;
-    let mut load = CreateLoad::connect(&cell, &settings).await?;
-    let before = etcd.read_metrics()?;
-    let round = load.run_round(&cell).await?;
-    let after = etcd.read_metrics()?;
-    load.check_all_active().await?;
-    cell.end().await?;
+    let span = Duration::from_secs(settings.seconds.unwrap_or(ROUND_SECONDS));
+    ensure!(!span.is_zero() && settings.clients > 0, "--seconds and --clients must be at least 1");
+    let cluster = Cluster::start(settings).await?;
+    let (mut admin, clients) = cluster.connect(settings).await?;
+    let (mut connections, bodies): (Vec<_>, Vec<_>) = clients.into_iter().map(|it| (it.connection, it.server)).unzip();
 
-    let how = format!("{} clients, {nodes} fake nodes", settings.clients);
+    let refused = Cell::new(0);
+    let create = async |client: usize, connection: &mut Connection| {
+        let refusals = load::create_patiently(connection, &bodies[client]).await?;
+        refused.set(refused.get() + refusals);
+        Ok(())
+    };
+    let before = cluster.read_etcd_metrics()?;
+    let cpu_before = cluster.read_cpu_times()?;
+    let begun = Instant::now();
+    let load = load::each(&mut connections, span, create).await?;
+    drain(&mut admin).await?;
+    let seconds = begun.elapsed().as_secs_f64();
+    let cpu = cluster.read_cpu_times()?;
+    let after = cluster.read_etcd_metrics()?;
+    let active = admin.servers("ACTIVE").await?.len();
+    ensure!(active == load.took_ms.len(), "{} servers were accepted, but {active} are ACTIVE", load.took_ms.len());
+
+    let servers = active as f64;
+    let rate = Row::new("servers created to ACTIVE", servers / seconds, "/s").aim(Aim::AtLeast(1000.0));
     let mut rows = vec![
-        Row::new("servers created to ACTIVE", round.rate(), "/s").aim(Aim::AtLeast(1000.0)).against(how),
-        Row::new("requests that were refused and repeated", round.refused as f64, ""),
-        Row::new("per create: CPU of etcd", round.etcd_ms, "ms").against("all members"),
-        Row::new("per create: CPU of the control process", round.control_ms, "ms"),
-        Row::new("per create: CPU of the agents", round.agents_ms, "ms"),
-        Row::new("per create: CPU of the load generator", round.clients_ms, "ms"),
+        rate.against(cluster::describe_load(settings)),
+        Row::new("requests that were refused and repeated", refused.get() as f64, ""),
+        Row::new("per create: CPU of etcd", (cpu.etcd - cpu_before.etcd) / servers, "ms").against("all members"),
+        Row::new("per create: CPU of the control processes", (cpu.control - cpu_before.control) / servers, "ms"),
+        Row::new("per create: CPU of the agents", (cpu.agents - cpu_before.agents) / servers, "ms"),
+        Row::new("per create: CPU of the load generator", load.own_cpu_ms / servers, "ms"),
     ];
     for counter in &COUNTERS {
         let Some(end) = counter.parse(&after) else {
@@ -88,7 +104,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
             continue;
         };
         let growth = end - counter.parse(&before).unwrap_or_default();
-        rows.push(Row::new(format!("per create: {}", counter.label), growth / round.servers as f64, counter.unit));
+        rows.push(Row::new(format!("per create: {}", counter.label), growth / servers, counter.unit));
     }
     Ok(rows)
 }

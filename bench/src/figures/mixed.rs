@@ -14,10 +14,11 @@ use super::creates::drain;
 use super::rounds::ROUND_SECONDS;
 use crate::api::Admin;
 use crate::cell::{Cell, Plan};
+use crate::cluster::{self, Client, Cluster};
 use crate::http_client::Connection;
 use crate::stats::quantile;
 use crate::table::{Aim, Row};
-use crate::{Settings, load};
+use crate::{Settings, StoreBackend, load};
 
 const PROJECTS: usize = 8;
 const LIST: &str = "/compute/v2.1/servers/detail?limit=20";
@@ -34,28 +35,40 @@ struct Samples {
 pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
     let span = Duration::from_secs(settings.seconds.unwrap_or(ROUND_SECONDS));
     ensure!(!span.is_zero() && settings.clients > 0, "--seconds and --clients must be at least 1");
+    if settings.store == StoreBackend::Cluster {
+        let cluster = Cluster::start(settings).await?;
+        let (admin, clients) = cluster.connect(settings).await?;
+        return run_load(admin, clients, span, cluster::describe_load(settings)).await;
+    }
     let cell = Cell::settled(settings, Plan::fake(settings.nodes())).await?;
     let mut admin = Admin::of(&cell).await?;
     let network = admin.large_network().await?;
     admin.share_network(&network).await?;
-    let body = admin.server(&network);
     let tenants = admin.tenants("mixed", PROJECTS).await?;
-    let mut connections = Vec::new();
+    let mut clients = Vec::new();
     for tenant in tenants.iter().cycle().take(settings.clients) {
-        connections.push(admin.endpoint.connect(Some(&tenant.token)).await?);
+        let connection = admin.endpoint.connect(Some(&tenant.token)).await?;
+        clients.push(Client { connection, server: admin.server(&network) });
     }
+    let how = format!("{} clients, {} fake nodes", settings.clients, settings.nodes());
+    let rows = run_load(admin, clients, span, how).await?;
+    cell.end().await?;
+    Ok(rows)
+}
 
+/// `how` describes the load in the table.
+async fn run_load(mut admin: Admin, clients: Vec<Client>, span: Duration, how: String) -> anyhow::Result<Vec<Row>> {
+    let (mut connections, bodies): (Vec<_>, Vec<_>) = clients.into_iter().map(|it| (it.connection, it.server)).unzip();
     let samples = RefCell::new(Samples::default());
     let begun = Instant::now();
-    let cycle = async |_, connection: &mut Connection| run_cycle(connection, &body, &samples).await;
+    let cycle =
+        async |client: usize, connection: &mut Connection| run_cycle(connection, &bodies[client], &samples).await;
     let load = load::each(&mut connections, span, cycle).await?;
     drain(&mut admin).await?;
     let seconds = begun.elapsed().as_secs_f64();
-    cell.end().await?;
 
     let Samples { mut reads_ms, mut writes_ms, refusals } = samples.into_inner();
     let requests = (reads_ms.len() + writes_ms.len()) as f64;
-    let how = format!("{} clients, {} fake nodes", settings.clients, settings.nodes());
     Ok(vec![
         Row::new("mixed requests", requests / seconds, "/s").aim(Aim::AtLeast(1000.0)).against(how),
         Row::new("read, p50", quantile(&mut reads_ms, 0.5), "ms"),

@@ -26,13 +26,12 @@ const SEARCHES: usize = 21;
 
 /// The results of one round. CPU times are per create.
 pub(super) struct Round {
-    pub(super) servers: usize,
-    pub(super) refused: usize,
+    servers: usize,
+    refused: usize,
     seconds: f64,
     pub(super) control_ms: f64,
     pub(super) etcd_ms: f64,
     pub(super) agents_ms: f64,
-    pub(super) clients_ms: f64,
 }
 
 impl Round {
@@ -85,7 +84,7 @@ impl CreateLoad {
             refused.set(refused.get() + refusals);
             Ok(())
         };
-        let load = load::each(&mut self.connections, self.span, create).await?;
+        load::each(&mut self.connections, self.span, create).await?;
         drain(&mut self.admin).await?;
         let seconds = begun.elapsed().as_secs_f64();
         let (control, agents) = cell.used()?;
@@ -98,7 +97,6 @@ impl CreateLoad {
             control_ms: control.since(control_before).cpu_ms / servers as f64,
             etcd_ms: cell.store_used()?.since(etcd_before).cpu_ms / servers as f64,
             agents_ms: agents.since(agents_before).cpu_ms / servers as f64,
-            clients_ms: load.own_cpu_ms / servers as f64,
         })
     }
 

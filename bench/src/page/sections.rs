@@ -54,9 +54,10 @@ pub struct Headline {
 }
 
 pub const CLUSTER: Run = Run::new("cluster --seconds 15 --pairs 2", Subject::BothBinaries);
+const SPREAD: Run = Run::new("cluster --spread --seconds 15 --pairs 2", Subject::BothBinaries);
 const ROUNDS: Run = Run::new("rounds --pairs 1", Subject::BothBinaries);
 const RESTART: Run = Run::new("scale --layout tenth --phase restart --pairs 1", Subject::BothBinaries);
-const MIXED_ON_CLUSTER: Run = Run::new("mixed --store cluster --nodes 500 --pairs 1", Subject::BothBinaries);
+const MIXED_ON_CLUSTER: Run = Run::new("mixed --store cluster --pairs 1", Subject::BothBinaries);
 pub const LARGE: Run = Run::new("scale --layout tenth --phase lists,idle,agents,failover", Subject::Binary).omit(&[
     "enrolment",
     "setup of",
@@ -66,7 +67,7 @@ pub const LARGE: Run = Run::new("scale --layout tenth --phase lists,idle,agents,
 
 pub const HEADLINES: &[Headline] = &[
     Headline {
-        label: "servers created until `ACTIVE`, by one control process on three etcd members without TLS, with 500 nodes",
+        label: "servers created until `ACTIVE`, on a cluster of three control hosts with 500 nodes",
         run: CLUSTER,
         measure: "servers created to ACTIVE",
     },
@@ -91,7 +92,7 @@ pub const HEADLINES: &[Headline] = &[
         measure: "tenth: failover: longest time without a write",
     },
     Headline {
-        label: "requests with nine reads to one create, by one control process on three etcd members",
+        label: "requests with nine reads to one create, on a cluster",
         run: MIXED_ON_CLUSTER,
         measure: "mixed requests",
     },
@@ -102,21 +103,21 @@ pub const SECTIONS: &[Section] = &[
         name: "cluster",
         title: "Creates on a cluster",
         method: &[
-            "64 clients create servers in one project and one network, in a closed loop. The time runs until the",
-            "last server is `ACTIVE`. The cell has one control process, 500 fake nodes, and three etcd members with",
-            "etcd's default flags and without TLS. Transactions, keys and bytes are from etcd's metrics; concurrent",
-            "creates share transactions.",
+            "The cluster is the manual's: three control processes, and three etcd members with TLS. It has 500 fake",
+            "nodes. 64 clients create servers in 20 projects, in a closed loop: first at one address, as with a",
+            "virtual IP, and then at all three. The time runs until the last server is `ACTIVE`. Transactions, keys",
+            "and bytes are from etcd's metrics; concurrent creates share transactions.",
         ],
-        runs: &[CLUSTER],
+        runs: &[CLUSTER, SPREAD],
         is_default: true,
     },
     Section {
         name: "creates",
         title: "Creates",
         method: &[
-            "The same load on the embedded store, which a single control host uses. `rounds` fills one cell in four",
-            "rounds. `nodes` compares the first rounds of two new cells, which shows the cost of [distributing a",
-            "network's state](networking.md#distributing-state).",
+            "Creates in one project on the embedded store, which a single control host uses. `rounds` fills one cell",
+            "in four rounds. `nodes` compares the first rounds of two new cells, which shows the cost of",
+            "[distributing a network's state](networking.md#distributing-state).",
         ],
         runs: &[ROUNDS, Run::new("nodes --seconds 8 --pairs 1", Subject::BothBinaries)],
         is_default: true,
@@ -185,9 +186,9 @@ pub const SECTIONS: &[Section] = &[
         name: "mixed",
         title: "Mixed load",
         method: &[
-            "Nine reads to one write, from eight projects. Each client creates a server, and then reads it five",
+            "Nine reads to one write, from several projects. Each client creates a server, and then reads it five",
             "times, a detailed list of 20 servers twice, its ports and the flavors. The time runs until all servers",
-            "are `ACTIVE`. The first cell has the embedded store, and the second three etcd members.",
+            "are `ACTIVE`. The first cell has the embedded store, and the second is a cluster.",
         ],
         runs: &[Run::new("mixed --nodes 50 --pairs 1", Subject::BothBinaries), MIXED_ON_CLUSTER],
         is_default: true,

@@ -32,8 +32,6 @@ pub struct Options {
     pub tls: bool,
     /// etcd's space quota; `None`: that of the product's unit.
     pub quota_bytes: Option<u64>,
-    /// Whether the members run with etcd's defaults, instead of the flags of the product's unit.
-    pub has_default_flags: bool,
     /// Extra arguments for every member.
     pub more: Vec<String>,
 }
@@ -42,7 +40,7 @@ impl Options {
     /// `count` members on loopback, with mutual TLS.
     pub fn members(count: usize) -> Options {
         let hosts = vec![IpAddr::V4(Ipv4Addr::LOCALHOST); count];
-        Options { hosts, tls: true, quota_bytes: None, has_default_flags: false, more: Vec::new() }
+        Options { hosts, tls: true, quota_bytes: None, more: Vec::new() }
     }
 
     /// The same in plain text.
@@ -167,15 +165,6 @@ impl Etcd {
         &mut self.members[index].process
     }
 
-    /// The Prometheus metrics of each member.
-    ///
-    /// # Errors
-    /// If a member does not answer.
-    pub fn read_metrics(&self) -> std::io::Result<Vec<String>> {
-        let request = "GET /metrics HTTP/1.0\r\n\r\n";
-        self.members.iter().map(|member| http_request(member.metrics, request, ADMINISTERED_WITHIN)).collect()
-    }
-
     /// The member that reports itself as the leader.
     pub fn leader(&self) -> Option<usize> {
         self.members.iter().position(|member| has_metric(member.metrics, "etcd_server_is_leader 1"))
@@ -261,16 +250,21 @@ fn arguments(options: &Options, dir: &Path, members_addresses: &[MemberAddresses
     if let Some(bytes) = options.quota_bytes {
         pairs.push(("quota-backend-bytes", bytes.to_string()));
     }
-    let mut tuning = Vec::new();
-    if !options.has_default_flags {
-        tuning.extend(unit_flags());
-        // The Raft log is truncated by entry count, and a cell's entries are large: at the default of 100,000 it grows
-        // to gigabytes.
-        tuning.push("--snapshot-count=5000".to_owned());
-    }
+    let mut tuning = unit_flags();
+    // The Raft log is truncated by entry count, and a cell's entries are large: at the default of 100,000 it grows
+    // to gigabytes.
+    tuning.push("--snapshot-count=5000".to_owned());
     let own = pairs.into_iter().map(|(name, value)| format!("--{name}={value}"));
     // The last occurrence of a flag wins.
     tuning.into_iter().chain(own).chain(options.more.iter().cloned()).collect()
+}
+
+/// The Prometheus metrics of the member that serves them at `address`.
+///
+/// # Errors
+/// If it does not answer.
+pub fn read_metrics(address: SocketAddr) -> std::io::Result<String> {
+    http_request(address, "GET /metrics HTTP/1.0\r\n\r\n", ADMINISTERED_WITHIN)
 }
 
 fn has_metric(metrics: SocketAddr, line: &str) -> bool {
