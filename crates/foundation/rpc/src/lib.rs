@@ -5,7 +5,6 @@
 //! - [`Admission`] limits the calls in progress: by priority, fairly by peer, and by measured latency.
 //! - [`Channel`] is the transport of generated clients. It carries a [`telemetry::Cx`]: deadline, trace and request id are sent
 //!   along, and the caller waits no longer than the deadline. It obeys the [`retry_after`] hint of an overloaded server.
-//! - An [`EncodedRequest`] is sent without a generated client, for frequent calls.
 //! - [`Health`] reports the health of a process, also while it is starting.
 //! - [`Peers`] provides channels by [`Target`]. There are three kinds: over TCP with mutual TLS ([`tls`]), inside one
 //!   process (the same stack without a socket), and the simulator's.
@@ -40,7 +39,6 @@ mod revoked;
 mod server;
 mod shutdown;
 pub mod tls;
-mod unary;
 pub mod web;
 
 pub use admission::Admission;
@@ -53,4 +51,3 @@ pub use plain::Plain;
 pub use probe::{Probe, Prober};
 pub use revoked::RevokedKeys;
 pub use server::{AuditedCall, Limits, Peer, Server, UnauthenticatedPeer, author_of, cx_of, peer_of};
-pub use unary::EncodedRequest;

@@ -221,7 +221,9 @@ impl Process {
         let directory = Arc::clone(&membership.directory);
         let own = plan.has(Role::Coordinator).then(|| plan.name.clone());
         let view = Arc::clone(&self.view);
+        let preferred = own.clone();
         dispatch::Owners::new(move || owners::list(&directory, own.as_deref(), &view))
+            .preferring(preferred)
             .signed_by(&self.signatures.signer)
     }
 }

@@ -72,11 +72,7 @@ pub fn new(
 
 /// The image of a stored reimage operation, for [`images::needed`].
 pub(crate) fn needed_image(_: &Key, bytes: &Bytes) -> Vec<String> {
-    // Every view calls this at the start and at the end of every operation.
-    if !Operation::has_kind(bytes, VOLUME_REIMAGE) {
-        return Vec::new();
-    }
-    let reimage = Operation::decode(bytes).ok();
+    let reimage = Operation::decode(bytes).ok().filter(|operation| operation.kind == VOLUME_REIMAGE);
     let input = reimage.and_then(|operation| VolumeOperation::decode(operation.input).ok());
     input.and_then(|input| uuid(&input.image).ok()).map(|image| image.to_string()).into_iter().collect()
 }

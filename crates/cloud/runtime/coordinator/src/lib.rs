@@ -24,7 +24,6 @@
 //! Deliberately absent: any knowledge of servers, images or networks; leases; clocks as proof of anything.
 
 pub mod carry;
-mod fields;
 pub mod floor;
 pub mod name;
 pub mod period;

@@ -10,12 +10,13 @@
 //! The record also lists the workflows that the process can run: during an upgrade, new operations are assigned to
 //! coordinators that support them.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use proto::work::state::v1 as stored;
 use store::{About, CommitError, Key, Reader, Record, RecordLimit, Redaction, Revision, Txn, View, WrittenBy};
 use world::World;
 
-use crate::fields;
 use crate::workflow::Workflow;
 
 /// How long to wait after a failure before asking the store again.
@@ -27,20 +28,17 @@ pub type Incarnation = [u8; 16];
 
 /// The incarnation that acts under `name` now, as far as this view knows; all zero if no process has taken the name yet.
 pub fn present(reader: &Reader<'_>, name: &str) -> Incarnation {
-    let incarnation = owner_field(reader, name, 1).last();
-    incarnation.and_then(|incarnation| Incarnation::try_from(incarnation).ok()).unwrap_or_default()
+    read_owner(reader, name).map(|owner| owner.incarnation).unwrap_or_default()
 }
 
 /// Whether the process that has `name` says that it can run operations of this kind and version.
 pub fn runs(reader: &Reader<'_>, name: &str, kind: &str, version: u32) -> bool {
-    let wanted = workflow_id(kind, version);
-    owner_field(reader, name, 2).any(|listed| listed == wanted.as_bytes())
+    read_owner(reader, name).is_some_and(|owner| owner.runs.contains(&workflow_id(kind, version)))
 }
 
-/// The values of a field in the record of `name`, which lists dozens of workflows and is read for every new operation.
-fn owner_field<'a>(reader: &'a Reader<'_>, name: &str, number: u32) -> impl Iterator<Item = &'a [u8]> {
-    let message = reader.entry(&Owner::key_of(name)).and_then(fields::message_of::<Owner>);
-    fields::values(message.unwrap_or_default(), number)
+fn read_owner(reader: &Reader<'_>, name: &str) -> Option<Arc<Owner>> {
+    let (owner, _) = reader.shared::<Owner>(name).ok()??;
+    Some(owner)
 }
 
 fn workflow_id(kind: &str, version: u32) -> String {

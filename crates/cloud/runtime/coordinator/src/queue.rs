@@ -17,7 +17,7 @@ use throttle::{Load, Report, Subject};
 use tokio::sync::{Notify, oneshot};
 use world::{Mono, World};
 
-use crate::record::{Heading, Operation};
+use crate::record::Operation;
 
 use slots::{Demand, SlotId, Slots};
 pub(crate) use turns::Lane;
@@ -34,7 +34,7 @@ const REPORTED_WAIT_MIN: Duration = Duration::from_millis(250);
 ///
 /// The signature is not verified: the result only orders and counts operations.
 pub fn project_of(operation: &Operation) -> Option<String> {
-    Some(operation.heading().project()).filter(|project| !project.is_empty()).map(str::to_owned)
+    operation.decode_claims().map(|claims| claims.project).filter(|project| !project.is_empty())
 }
 
 /// A group of operations that gets one share.
@@ -55,10 +55,15 @@ pub(crate) struct Class {
 }
 
 impl Class {
-    pub(crate) fn of(operation: &Heading<'_>) -> Class {
-        match operation.project() {
-            "" => Class { flow: Flow::Workflow(operation.kind.into()), is_internal: operation.is_internal() },
-            project => Class { flow: Flow::Project(project.into()), is_internal: false },
+    pub(crate) fn of(operation: &Operation) -> Class {
+        match operation.decode_claims() {
+            Some(claims) if !claims.project.is_empty() => {
+                Class { flow: Flow::Project(claims.project.into()), is_internal: false }
+            }
+            claims => Class {
+                flow: Flow::Workflow(operation.kind.as_str().into()),
+                is_internal: claims.is_some_and(|claims| !claims.is_user),
+            },
         }
     }
 }
@@ -186,7 +191,7 @@ impl Participant {
     }
 
     /// The class of `operation`, which must be this participant's.
-    pub(crate) fn classify(&self, operation: &Heading<'_>) -> &Class {
+    pub(crate) fn classify(&self, operation: &Operation) -> &Class {
         self.class.get_or_init(|| Class::of(operation))
     }
 

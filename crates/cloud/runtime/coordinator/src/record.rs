@@ -4,15 +4,13 @@
 //! operation that runs on a subject and `w/next/SUBJECT` the one that waits for it. All have one prefix, so that a
 //! coordinator needs only one watch.
 
-mod heading;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
 use node_spec::Failure;
 use prost::Message;
 use proto::work::state::v1 as stored;
-use signing::operation::SignedOperation;
+use signing::operation::{OperationClaims, SignedOperation};
 use store::{
     About, AuditClass, DecodeError, Generation, Key, KeyRange, Reader, Record, RecordLimit, Redaction, Revision, Txn,
     WrittenBy,
@@ -20,10 +18,7 @@ use store::{
 use telemetry::{SpanId, TraceId};
 use world::Wall;
 
-use crate::fields;
 use crate::name::Incarnation;
-
-pub use heading::Heading;
 
 world::uuid_id! {
     /// The id of an operation.
@@ -126,13 +121,9 @@ impl Operation {
         self.began.unwrap_or(entry.created)
     }
 
-    /// The operation in `entry`. Its input and its signature share the entry's memory.
-    pub(crate) fn in_entry(entry: &store::Entry) -> Result<Operation, DecodeError> {
-        let shared = || {
-            let message = entry.record()?.slice_ref(fields::message_of::<Operation>(entry)?);
-            Operation::from_stored(stored::Operation::decode(message).ok()?).ok()
-        };
-        shared().map_or_else(|| Operation::decode_entry(entry).map(|(operation, _)| operation), Ok)
+    /// The claims of its signature. They are not verified, and may only order and count operations.
+    pub(crate) fn decode_claims(&self) -> Option<OperationClaims> {
+        OperationClaims::decode(self.signature.as_ref()?.claims.clone()).ok()
     }
 }
 

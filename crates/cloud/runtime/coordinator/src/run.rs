@@ -37,7 +37,7 @@ use crate::floor::FloorSource;
 use crate::name::{Incarnation, Name, Owner};
 use crate::period::AuthorityHash;
 use crate::queue::{Participant, Queues};
-use crate::record::{self, Heading, JournalEntry, Operation, OperationId, PREFIX};
+use crate::record::{self, JournalEntry, Operation, OperationId, PREFIX};
 use crate::takeover::TakeOver;
 use crate::workflow::Workflow;
 
@@ -334,7 +334,7 @@ impl Coordinator {
     fn notice(self: &Arc<Self>, key: &Key, entry: Option<&store::Entry>) {
         let text = key.to_text();
         if text.starts_with("w/busy/") {
-            if let Some(operation) = entry.and_then(record::id_in) {
+            if let Some(operation) = entry.and_then(record::id_in).filter(|id| !self.has_other_owner(*id)) {
                 self.begin(operation);
             }
         } else if let Some(id) = text.strip_prefix(Operation::TABLE) {
@@ -344,6 +344,13 @@ impl Coordinator {
         } else if let Some(line) = text.strip_prefix(JournalEntry::TABLE) {
             self.notice_journal(line, entry);
         }
+    }
+
+    /// Whether the view shows the operation as another coordinator's. Loading it to find that out would ask the store for
+    /// its newest revision. If it passes to this coordinator later, the watch reports that change of its record.
+    fn has_other_owner(&self, id: OperationId) -> bool {
+        let found = self.view.peek(|reader| reader.shared::<Operation>(&id));
+        matches!(found, Ok(Some((operation, _))) if operation.owner != self.options.owner)
     }
 
     fn begin(self: &Arc<Self>, operation: OperationId) {
@@ -384,9 +391,9 @@ impl Coordinator {
     /// an operation of this coordinator.
     async fn await_first_turn(&self, id: OperationId, changed: &Notify, participant: &Participant) {
         let lane = |reader: &Reader<'_>| {
-            let operation = Heading::of(reader.entry_of::<Operation>(&id)?)?;
+            let (operation, _) = reader.shared::<Operation>(&id).ok()??;
             (operation.owner == self.options.owner).then(|| {
-                let workflow = self.workflow_named(operation.kind, operation.version);
+                let workflow = self.workflow(&operation);
                 let is_urgent = order::is_urgent(participant.classify(&operation), &operation, workflow);
                 order::lane(is_urgent, reader.range(JournalEntry::of(id)).next().is_some())
             })
@@ -416,11 +423,7 @@ impl Coordinator {
 
     /// The workflow of `operation`, if this release has that version of it.
     fn workflow(&self, operation: &Operation) -> Option<&Workflow> {
-        self.workflow_named(&operation.kind, operation.version)
-    }
-
-    fn workflow_named(&self, kind: &str, version: u32) -> Option<&Workflow> {
-        self.workflows.iter().find(|flow| flow.version == version && flow.kind == kind)
+        self.workflows.iter().find(|flow| flow.version == operation.version && flow.kind == operation.kind)
     }
 
     /// The incarnation of this process; `None` once it has lost its name.

@@ -12,7 +12,8 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::record::{Heading, PREFIX};
+use coordinator::queue::project_of;
+use coordinator::record::PREFIX;
 use coordinator::{JournalEntry, Operation, OperationId};
 use parking_lot::Mutex;
 use store::{CompleteView, Entry, Event, Key, KeyRange, Reader, Record, Revision, View, WatchError};
@@ -141,10 +142,10 @@ impl Backlog {
             let is_new = |reader: &Reader<'_>| reader.range(JournalEntry::of(accepted.id)).next().is_none();
             AcceptedOperation { is_paced: accepted.is_paced && view.peek(is_new), ..accepted }
         });
-        let operations: Vec<AcceptedOperation<'_>> = operations.collect();
+        let operations: Vec<AcceptedOperation> = operations.collect();
         self.change(|ledger, now| {
             ledger.clear_operations();
-            operations.iter().for_each(|it| ledger.accepted(now, it.id, it.project, it.is_paced));
+            operations.iter().for_each(|it| ledger.accepted(now, it.id, &it.project, it.is_paced));
         });
         revision
     }
@@ -169,17 +170,19 @@ impl Backlog {
 }
 
 /// The ledger's view of an operation's record.
-struct AcceptedOperation<'a> {
+struct AcceptedOperation {
     id: OperationId,
     /// Empty if it names none.
-    project: &'a str,
+    project: String,
     is_paced: bool,
 }
 
-impl<'a> AcceptedOperation<'a> {
-    fn of(key: &Key, entry: &'a Entry) -> Option<AcceptedOperation<'a>> {
-        let (id, heading) = (id_in(key, Operation::TABLE)?, Heading::of(entry)?);
-        Some(AcceptedOperation { id, project: heading.project(), is_paced: heading.kind == PACED_KIND })
+impl AcceptedOperation {
+    fn of(key: &Key, entry: &Entry) -> Option<AcceptedOperation> {
+        let id = id_in(key, Operation::TABLE)?;
+        let (operation, _) = Operation::decode_entry(entry).ok()?;
+        let project = project_of(&operation).unwrap_or_default();
+        Some(AcceptedOperation { id, project, is_paced: operation.kind == PACED_KIND })
     }
 }
 
@@ -193,7 +196,7 @@ fn apply(ledger: &mut Ledger, now: Mono, Event { key, entry }: &Event) {
     match entry {
         None => id_in(key, Operation::TABLE).into_iter().for_each(|id| ledger.ended(now, id)),
         Some(entry) => match AcceptedOperation::of(key, entry) {
-            Some(it) => ledger.accepted(now, it.id, it.project, it.is_paced),
+            Some(it) => ledger.accepted(now, it.id, &it.project, it.is_paced),
             None => id_in(key, JournalEntry::TABLE).into_iter().for_each(|id| ledger.started(now, id)),
         },
     }

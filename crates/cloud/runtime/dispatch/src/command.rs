@@ -9,8 +9,9 @@ use node_spec::{BalancerId, Failure, FailureCode, GuestId, VolumeId, failure};
 use nodes::{NodeSessions, RESTART_GRACE};
 use placement::Node;
 use proto::agent::v1 as wire;
+use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
-use rpc::{EncodedRequest, Verdict};
+use rpc::Verdict;
 use signing::command::{Basis, SignedCommand};
 use store::Reader;
 
@@ -19,9 +20,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The method that carries commands.
 const PERFORM: &str = "/mainstay.agent.v1.AgentService/Perform";
-
-/// The usual size of a command's signature, with the certified key and the claims of its operation.
-pub(crate) const SIGNATURE_BYTES: usize = 2048;
 
 /// How long to wait for the response to a command before resending it.
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -61,7 +59,8 @@ pub type KeyLookup<'a> = dyn Fn(&Reader<'_>, GuestId) -> Result<Vec<wire::Volume
 /// A command to a node.
 pub struct Command {
     subject: Subject,
-    request: wire::PerformRequest,
+    /// Boxed, because the future of every step would contain it several times.
+    request: Box<wire::PerformRequest>,
 }
 
 impl Command {
@@ -75,7 +74,8 @@ impl Command {
         };
         // For compatibility, the field `guest` carries the id of any subject.
         let guest = Bytes::copy_from_slice(id.as_bytes());
-        Command { subject, request: wire::PerformRequest { guest, action: Some(action), ..<_>::default() } }
+        let request = wire::PerformRequest { guest, action: Some(action), ..<_>::default() };
+        Command { subject, request: Box::new(request) }
     }
 
     /// Adds the networks and ports of a guest's description.
@@ -118,18 +118,15 @@ impl Command {
             ended: ended.gaps.iter().map(|gap| wire::RevisionRange { start: gap.start, end: gap.end }).collect(),
             created: cx.created.as_u64(),
         });
-        // The same bytes are signed, recorded and sent.
-        let encoded = EncodedRequest::new(&request, SIGNATURE_BYTES);
-        drop(request);
-        let signature = sessions.sign_batched(node, &encoded, Basis::of_operation(cx.signature.as_deref())).await;
+        let signature = sessions.sign_batched(node, &*request, Basis::of_operation(cx.signature.as_deref())).await;
         // The command gets a fresh deadline: the step may have waited for long.
         let call = cx.cx.with_timeout(COMMAND_TIMEOUT);
         let channel = || cx.peers.channel(&target, &call);
-        let perform = |mut encoded: EncodedRequest<wire::PerformRequest>| {
-            encoded.append(&wire::PerformRequest { signature, ..<_>::default() });
-            channel().unary(PERFORM, encoded)
+        let perform = |mut signed: Box<wire::PerformRequest>| {
+            signed.signature = signature;
+            Box::pin(async move { Ok(AgentServiceClient::new(channel()).perform(*signed).await?.into_inner()) })
         };
-        match recording::call(&target, PERFORM, encoded, perform).await.map_err(rpc::Error::from) {
+        match recording::call(&target, PERFORM, request, perform).await.map_err(rpc::Error::from) {
             Ok(response) => Ok(CommandOutcome::Done(response)),
             Err(error) => match error.verdict {
                 // Steps store the reason, and an empty one would read as success.

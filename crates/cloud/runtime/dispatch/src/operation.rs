@@ -24,6 +24,8 @@ pub const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 #[derive(Clone)]
 pub struct Owners {
     live: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
+    /// The coordinator in this process.
+    own: Option<String>,
     signer: Option<Arc<Signer>>,
 }
 
@@ -31,7 +33,14 @@ impl Owners {
     /// `live` returns the live coordinators known to this process, or none if it has no information. Coordinators refuse
     /// its operations unless [`Owners::signed_by`] is called.
     pub fn new(live: impl Fn() -> Vec<String> + Send + Sync + 'static) -> Owners {
-        Owners { live: Arc::new(live), signer: None }
+        Owners { live: Arc::new(live), own: None, signer: None }
+    }
+
+    /// Prefers the coordinator `own` of this process, while it is among the live ones. It needs no other process's view to
+    /// learn of the operation, and one key signs the operation and its commands, so a node verifies one signature.
+    #[must_use]
+    pub fn preferring(self, own: Option<String>) -> Owners {
+        Owners { own, ..self }
     }
 
     /// Signs operations with `signer`.
@@ -51,7 +60,7 @@ impl Owners {
     #[must_use]
     pub fn only(&self, own: &str) -> Owners {
         let own = own.to_owned();
-        Owners { live: Arc::new(move || vec![own.clone()]), signer: self.signer.clone() }
+        Owners { live: Arc::new(move || vec![own.clone()]), ..self.clone() }
     }
 
     /// The live coordinators.
@@ -103,7 +112,9 @@ impl OperationRequest {
     /// Signs it, and assigns it to one of `owners`.
     pub fn assign(self, cx: &Cx, reader: &Reader<'_>, owners: &Owners) -> Result<AssignedOperation, NoCoordinator> {
         let id = OperationId::random(cx.world());
-        let owner = choose_owner(reader, &owners.live(), id, self.kind, self.version).ok_or(NoCoordinator)?;
+        let live = owners.live();
+        let own = owners.own.clone().filter(|own| live.contains(own));
+        let owner = own.or_else(|| choose_owner(reader, &live, id, self.kind, self.version)).ok_or(NoCoordinator)?;
         let incarnation = name::present(reader, &owner);
         Ok(self.assigned(cx, reader, id, (owner, incarnation), owners.signer.as_deref()))
     }
@@ -224,6 +235,24 @@ mod tests {
             view.store().commit(rotation).await.unwrap();
             let refused = view.store().commit(txn).await.unwrap_err();
             assert!(matches!(refused, store::CommitError::Conflict { key, .. } if key == period.key()));
+        });
+    }
+
+    #[test]
+    fn own_coordinator_is_preferred_while_it_is_live() {
+        world_sim::run(async {
+            let world = world_sim::world();
+            let view = View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
+            let cx = Cx::root(&telemetry::Ring::new(&world, "test"), None, world.now() + FOREVER);
+            for (own, expected) in [("two", vec!["two"]), ("starting", vec!["one", "two"])] {
+                let owners = Owners::new(|| vec!["one".to_owned(), "two".to_owned()]).preferring(Some(own.to_owned()));
+                let choose = |reader: &Reader<'_>| {
+                    let assigned =
+                        (0..64).map(|_| OperationRequest::new(BOOT, "web", &()).assign(&cx, reader, &owners));
+                    assigned.map(|it| it.unwrap().operation.owner).collect::<std::collections::BTreeSet<_>>()
+                };
+                assert_eq!(Vec::from_iter(view.read(choose).await.unwrap()), expected);
+            }
         });
     }
 

@@ -6,14 +6,11 @@
 use coordinator::{StepCx, StepError};
 use node_spec::{Failure, failure};
 use nodes::NodeSessions;
-use proto::agent::v1::{QuiesceRequest, QuiesceResponse, UnquiesceRequest, UnquiesceResponse};
-use rpc::{EncodedRequest, Verdict};
-use signing::command::SignedCommand;
+use proto::agent::v1::agent_service_client::AgentServiceClient;
+use proto::agent::v1::{QuiesceRequest, UnquiesceRequest};
+use rpc::{Channel, Verdict};
 
-use crate::command::{COMMAND_TIMEOUT, SIGNATURE_BYTES, agent, sign};
-
-const QUIESCE: &str = "/mainstay.agent.v1.AgentService/Quiesce";
-const UNQUIESCE: &str = "/mainstay.agent.v1.AgentService/Unquiesce";
+use crate::command::{COMMAND_TIMEOUT, agent, sign};
 
 /// Quiesces a guest on `node`. The inner error: the node is unreachable, or has refused.
 pub async fn quiesce(
@@ -22,9 +19,14 @@ pub async fn quiesce(
     node: &str,
     request: &QuiesceRequest,
 ) -> Result<Result<(), Failure>, StepError> {
-    let signed = |signature| QuiesceRequest { signature, ..<_>::default() };
-    let response: Result<QuiesceResponse, Failure> = call(sessions, cx, (node, QUIESCE), request, signed).await?;
-    Ok(response.map(drop))
+    let Some(mut client) = connect(sessions, cx, node).await else {
+        return Ok(Err(failure!(HostUnreachable, "the node {node} is unreachable")));
+    };
+    let signed = QuiesceRequest { signature: sign(sessions, cx, node, request), ..request.clone() };
+    match client.quiesce(signed).await {
+        Ok(_) => Ok(Ok(())),
+        Err(status) => read_refusal(status.into()).map(Err),
+    }
 }
 
 /// Releases that guest, and returns whether the quiesce is known to have held. An unreachable node releases it by itself.
@@ -34,39 +36,27 @@ pub async fn unquiesce(
     node: &str,
     request: &QuiesceRequest,
 ) -> Result<bool, StepError> {
+    let Some(mut client) = connect(sessions, cx, node).await else { return Ok(false) };
     let QuiesceRequest { guest, id, volume, .. } = request.clone();
-    let request = UnquiesceRequest { guest, id, volume, signature: None };
-    let signed = |signature| UnquiesceRequest { signature, ..<_>::default() };
-    let response: Result<UnquiesceResponse, Failure> = call(sessions, cx, (node, UNQUIESCE), &request, signed).await?;
-    Ok(response.is_ok_and(|response| response.has_held))
+    let mut request = UnquiesceRequest { guest, id, volume, signature: None };
+    request.signature = sign(sessions, cx, node, &request);
+    match client.unquiesce(request).await {
+        Ok(response) => Ok(response.into_inner().has_held),
+        Err(status) => read_refusal(status.into()).map(|_| false),
+    }
 }
 
-/// `signed` returns a request that has only the signature.
-async fn call<Q: prost::Name + Default + 'static, R: prost::Message + Default + 'static>(
-    sessions: &NodeSessions,
-    cx: &StepCx,
-    (node, method): (&str, &'static str),
-    request: &Q,
-    signed: impl FnOnce(Option<SignedCommand>) -> Q,
-) -> Result<Result<R, Failure>, StepError> {
-    let Some(target) = agent(sessions, cx, node).await else {
-        return Ok(Err(failure!(HostUnreachable, "the node {node} is unreachable")));
-    };
-    let (signature, call) = (signed(sign(sessions, cx, node, request)), cx.cx.with_timeout(COMMAND_TIMEOUT));
-    let channel = || cx.peers.channel(&target, &call);
-    let send = |mut encoded: EncodedRequest<Q>| {
-        encoded.append(&signature);
-        channel().unary(method, encoded)
-    };
-    let encoded = EncodedRequest::new(request, SIGNATURE_BYTES);
-    match recording::call(&target, method, encoded, send).await.map_err(rpc::Error::from) {
-        Ok(response) => Ok(Ok(response)),
-        Err(error) => match error.verdict {
-            Verdict::No => Ok(Err(Failure::from_details(error.reason, &error.details))),
-            // A quiesce ends by itself, so an unknown outcome leaves nothing to undo.
-            Verdict::NotNow | Verdict::Unknown => {
-                Err(StepError::retry(Failure::from_details(error.reason, &error.details)))
-            }
-        },
+async fn connect(sessions: &NodeSessions, cx: &StepCx, node: &str) -> Option<AgentServiceClient<Channel>> {
+    let target = agent(sessions, cx, node).await?;
+    Some(AgentServiceClient::new(cx.peers.channel(&target, &cx.cx.with_timeout(COMMAND_TIMEOUT))))
+}
+
+/// The node's reason if it has refused. Any other error repeats the step.
+fn read_refusal(error: rpc::Error) -> Result<Failure, StepError> {
+    let failure = Failure::from_details(error.reason, &error.details);
+    match error.verdict {
+        Verdict::No => Ok(failure),
+        // A quiesce ends by itself, so an unknown outcome leaves nothing to undo.
+        Verdict::NotNow | Verdict::Unknown => Err(StepError::retry(failure)),
     }
 }

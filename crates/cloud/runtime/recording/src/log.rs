@@ -1,18 +1,18 @@
 //! The events of one transition, encoded in one buffer. Pure.
 //!
-//! Few recordings are ever read. So an event is appended in its protobuf form, straight from the records, transaction or
-//! message that it describes, and shares no memory with them. It is decoded only for a [snapshot](EventLog::snapshot).
-//! A read of 20 entries takes 0.7 µs that way, and 2.0 µs through generated messages, under the view's lock.
+//! Few recordings are ever read. So an event is retained in its protobuf form, and shares no memory with the records,
+//! transaction or message that it describes. It is decoded only for a [snapshot](EventLog::snapshot).
 //!
-//! An event has a *slot*, and consists of parts: its start, and later its result. Each part is a field whose number is the
-//! slot plus one, and whose value is a [`wire::Event`]. Protobuf merges the parts of a slot.
+//! An event has a *slot*, and consists of parts: its start, and later its result. The buffer has each part's slot and length,
+//! and then the part as a [`wire::Event`]. Protobuf merges the parts of a slot.
 
 use bytes::{Buf, Bytes};
-use prost::Message;
-use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
+use prost::{Message, decode_length_delimiter, encode_length_delimiter};
 use proto::recording::v1 as wire;
+use proto::recording::v1::change::Operation;
 use proto::recording::v1::event::Kind;
-use store::{Op, Precondition, ReadSet, Revision, Txn, Value};
+use proto::recording::v1::precondition::Condition;
+use store::{Key, KeyRange, Op, Precondition, ReadSet, Revision, Txn, Value};
 
 /// The most events, and the most readings of clocks and random bytes, in a transition.
 const EVENTS_MAX: usize = 4096;
@@ -24,12 +24,6 @@ const BYTES_USUAL: usize = 8 << 10;
 const REPEATS_WITHIN: usize = 16;
 /// The slot of an event that was not retained.
 const NO_SLOT: usize = usize::MAX;
-
-/// The numbers of the fields of [`wire::Event`].
-const READ: u32 = 1;
-const CALL: u32 = 2;
-const INPUT: u32 = 3;
-const COMMIT: u32 = 5;
 
 /// A transition as it is retained in memory.
 #[derive(Default)]
@@ -79,71 +73,59 @@ impl EventLog {
         if self.error.is_none() {
             self.error = reason.cloned();
         }
-        self.begin(|out| event.encode(out))
+        self.begin(event)
     }
 
     /// Merges `result` into the event in `slot`. The result of a read replaces an earlier one.
     pub(crate) fn complete(&mut self, slot: usize, result: &Kind) {
-        self.append(slot, |out| result.encode(out));
+        self.append(slot, result.encoded_len(), |out| result.encode(out));
     }
 
     /// Appends a read that has not returned yet.
     pub(crate) fn push_read(&mut self) -> usize {
         self.last_read = Some((self.slots, self.parts.len()));
-        self.begin(|out| nested(READ, out, |_| {}))
+        self.begin(&Kind::Read(wire::Read::default()))
     }
 
     /// Sets the result of the read in `slot`.
     pub(crate) fn complete_read(&mut self, slot: usize, revision: Revision, read_set: &ReadSet<'_>) {
-        let record_bytes = read_set.entries.iter().filter_map(|(_, entry)| entry.record()).map(Bytes::len);
-        self.transition.is_truncated |= read_set.is_truncated || record_bytes.sum::<usize>() > BYTES_MAX;
-        self.append(slot, |out| nested(READ, out, |out| write_read(revision, read_set, out)));
+        self.transition.is_truncated |= read_set.is_truncated;
+        if !self.transition.is_truncated {
+            self.complete(slot, &Kind::Read(convert_read(revision, read_set)));
+        }
     }
 
     /// Appends a call that has no result yet.
     pub(crate) fn push_call(&mut self, target: &str, method: &str, request: &impl Message) -> usize {
-        self.begin(|out| {
-            nested(CALL, out, |out| {
-                write_bytes(1, target.as_bytes(), out);
-                write_bytes(2, method.as_bytes(), out);
-                nested(3, out, |out| request.encode_raw(out));
-            });
-        })
+        let request = request.encode_to_vec().into();
+        self.begin(&Kind::Call(wire::Call { target: target.into(), method: method.into(), request, ..<_>::default() }))
     }
 
     /// Sets the response of the call in `slot`.
     pub(crate) fn complete_call(&mut self, slot: usize, response: &impl Message) {
-        self.append(slot, |out| nested(CALL, out, |out| nested(4, out, |out| response.encode_raw(out))));
+        let response = Some(response.encode_to_vec().into());
+        self.complete(slot, &Kind::Call(wire::Call { response, ..<_>::default() }));
     }
 
     /// Appends an input that has no value yet.
-    pub(crate) fn push_input(&mut self, name: &str) -> usize {
-        self.begin(|out| nested(INPUT, out, |out| write_bytes(1, name.as_bytes(), out)))
+    pub(crate) fn push_input(&mut self, name: &'static str) -> usize {
+        self.begin(&Kind::Input(wire::Input { name: name.into(), ..<_>::default() }))
     }
 
     /// Sets the value of the input in `slot`.
-    pub(crate) fn complete_input(&mut self, slot: usize, texts: &[String]) {
-        self.append(slot, |out| {
-            nested(INPUT, out, |out| {
-                write_number(2, 1, out);
-                texts.iter().for_each(|text| write_bytes(3, text.as_bytes(), out));
-            });
-        });
+    pub(crate) fn complete_input(&mut self, slot: usize, values: Vec<String>) {
+        self.complete(slot, &Kind::Input(wire::Input { is_complete: true, values, ..<_>::default() }));
     }
 
     /// Appends a commit that has no outcome yet; without `txn`, one that repeats an earlier transaction.
     pub(crate) fn push_commit(&mut self, txn: Option<&Txn>) -> usize {
-        self.begin(|out| nested(COMMIT, out, |out| txn.into_iter().for_each(|txn| write_txn(txn, out))))
+        self.begin(&Kind::Commit(txn.map(convert_txn).unwrap_or_default()))
     }
 
     /// Sets the outcome of the commit in `slot`.
     pub(crate) fn complete_commit(&mut self, slot: usize, outcome: wire::CommitOutcome, detail: &str) {
-        self.append(slot, |out| {
-            nested(COMMIT, out, |out| {
-                write_number(3, outcome as u64, out);
-                write_bytes(4, detail.as_bytes(), out);
-            });
-        });
+        let result = wire::Commit { outcome: outcome.into(), detail: detail.into(), ..<_>::default() };
+        self.complete(slot, &Kind::Commit(result));
     }
 
     /// Removes the latest read and the events after it.
@@ -152,7 +134,7 @@ impl EventLog {
         self.slots = slot;
         let later = Bytes::from(self.parts.split_off(offset));
         for (earlier, part) in parts_of(later).filter(|(of, _)| *of < slot) {
-            self.append(earlier, |out| out.extend_from_slice(&part));
+            self.append(earlier, part.len(), |out| out.extend_from_slice(&part));
         }
     }
 
@@ -196,10 +178,10 @@ impl EventLog {
         transition
     }
 
-    fn begin(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> usize {
+    fn begin(&mut self, event: &Kind) -> usize {
         self.transition.is_truncated |= self.slots >= EVENTS_MAX;
         let slot = self.slots;
-        self.append(slot, write);
+        self.complete(slot, event);
         if self.transition.is_truncated {
             return NO_SLOT;
         }
@@ -207,120 +189,82 @@ impl EventLog {
         slot
     }
 
-    /// Appends a part, unless the transition is truncated or becomes too large.
-    fn append(&mut self, slot: usize, write: impl FnOnce(&mut Vec<u8>)) {
-        let Some(slot) = u32::try_from(slot).ok().filter(|_| !self.transition.is_truncated) else { return };
-        let before = self.parts.len();
-        nested(slot + 1, &mut self.parts, write);
-        if self.parts.len() > BYTES_MAX {
-            self.parts.truncate(before);
-            self.parts.shrink_to_fit();
-            self.transition.is_truncated = true;
+    /// Appends a part of `length` bytes, unless the transition is truncated or becomes too large.
+    fn append(&mut self, slot: usize, length: usize, write: impl FnOnce(&mut Vec<u8>)) {
+        self.transition.is_truncated |= self.parts.len() + length > BYTES_MAX;
+        if self.transition.is_truncated {
+            return;
         }
+        for number in [slot, length] {
+            encode_length_delimiter(number, &mut self.parts).expect("a vector grows");
+        }
+        write(&mut self.parts);
     }
 }
 
 /// The parts in `buffer`, each with its slot.
 fn parts_of(mut buffer: Bytes) -> impl Iterator<Item = (usize, Bytes)> {
     std::iter::from_fn(move || {
-        let (number, _) = buffer.has_remaining().then(|| decode_key(&mut buffer).ok())??;
-        let length = usize::try_from(decode_varint(&mut buffer).ok()?).ok()?;
-        (length <= buffer.len()).then(|| (number as usize - 1, buffer.split_to(length)))
+        let slot = buffer.has_remaining().then(|| decode_length_delimiter(&mut buffer).ok())??;
+        let length = decode_length_delimiter(&mut buffer).ok()?;
+        (length <= buffer.len()).then(|| (slot, buffer.split_to(length)))
     })
 }
 
-/// Writes a field whose content is written by `write`. The length is filled in afterwards, as a varint of four bytes.
-fn nested(number: u32, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
-    encode_key(number, WireType::LengthDelimited, out);
-    out.extend_from_slice(&[0; 4]);
-    let start = out.len();
-    write(out);
-    let length = out.len() - start;
-    let group = |index: usize| ((length >> (7 * index)) & 0x7f) as u8;
-    out[start - 4..start].copy_from_slice(&[group(0) | 0x80, group(1) | 0x80, group(2) | 0x80, group(3)]);
-}
-
-fn write_bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
-    encode_key(number, WireType::LengthDelimited, out);
-    encode_varint(bytes.len() as u64, out);
-    out.extend_from_slice(bytes);
-}
-
-fn write_number(number: u32, value: u64, out: &mut Vec<u8>) {
-    encode_key(number, WireType::Varint, out);
-    encode_varint(value, out);
-}
-
-/// Writes the fields of a [`wire::Read`].
-fn write_read(revision: Revision, read_set: &ReadSet<'_>, out: &mut Vec<u8>) {
-    write_number(1, 1, out);
-    write_number(3, revision.as_u64(), out);
+fn convert_read(revision: Revision, read_set: &ReadSet<'_>) -> wire::Read {
+    let mut entries = Vec::with_capacity(read_set.entries.len());
     for (index, (key, entry)) in read_set.entries.iter().enumerate() {
         let earlier = &read_set.entries[index.saturating_sub(REPEATS_WITHIN)..index];
         if earlier.iter().any(|(_, other)| std::ptr::eq(*other, *entry)) {
             continue;
         }
-        nested(4, out, |out| {
-            write_bytes(1, key.as_bytes(), out);
-            match &entry.value {
-                Value::Record(record) => write_bytes(2, record, out),
-                Value::Counter(counter) => write_number(3, *counter, out),
-            }
-            write_number(4, entry.created.as_u64(), out);
-            write_number(5, entry.modified.as_u64(), out);
+        entries.push(wire::Entry {
+            key: key.to_bytes(),
+            record: entry.record().cloned().unwrap_or_default(),
+            counter: if let Value::Counter(counter) = entry.value { Some(counter) } else { None },
+            created: entry.created.as_u64(),
+            modified: entry.modified.as_u64(),
         });
     }
-    for key in &read_set.absent {
-        write_bytes(5, key.as_bytes(), out);
-    }
-    for range in &read_set.ranges {
-        nested(6, out, |out| {
-            write_bytes(1, range.start.as_bytes(), out);
-            if let Some(end) = &range.end {
-                write_bytes(2, end.as_bytes(), out);
-            }
-        });
-    }
-    for table in &read_set.indexed_tables {
-        write_bytes(7, table.as_bytes(), out);
+    let convert_range =
+        |range: &KeyRange| wire::KeyRange { start: range.start.to_bytes(), end: range.end.as_ref().map(Key::to_bytes) };
+    wire::Read {
+        is_complete: true,
+        error: None,
+        revision: revision.as_u64(),
+        entries,
+        absent: read_set.absent.iter().map(Key::to_bytes).collect(),
+        ranges: read_set.ranges.iter().map(convert_range).collect(),
+        indexed_tables: read_set.indexed_tables.iter().map(|table| Bytes::from(*table)).collect(),
     }
 }
 
-/// Writes the fields of a [`wire::Commit`].
-fn write_txn(txn: &Txn, out: &mut Vec<u8>) {
-    for precondition in &txn.preconditions {
-        nested(1, out, |out| {
-            write_bytes(1, precondition.key().as_bytes(), out);
-            match precondition {
-                Precondition::Absent(_) => write_number(2, 0, out),
-                Precondition::Exists(_) => write_number(2, 1, out),
-                Precondition::RevisionIs(_, revision) => write_number(3, revision.as_u64(), out),
-                Precondition::CounterIs(_, counter) => write_number(4, *counter, out),
+fn convert_txn(txn: &Txn) -> wire::Commit {
+    let preconditions = txn.preconditions.iter().map(|precondition| {
+        let condition = match precondition {
+            Precondition::Absent(_) => Condition::Exists(false),
+            Precondition::Exists(_) => Condition::Exists(true),
+            Precondition::RevisionIs(_, revision) => Condition::Revision(revision.as_u64()),
+            Precondition::CounterIs(_, counter) => Condition::Counter(*counter),
+        };
+        wire::Precondition { key: precondition.key().to_bytes(), condition: Some(condition) }
+    });
+    let changes = txn.ops.iter().map(|op| {
+        let key = op.key().to_bytes();
+        match op {
+            Op::Put(_, value) => wire::Change { key, operation: Some(Operation::Put(value.clone())), limit: None },
+            Op::Delete(_) => wire::Change { key, operation: None, limit: None },
+            Op::Add { delta, limit, .. } => {
+                wire::Change { key, operation: Some(Operation::Add(*delta)), limit: *limit }
             }
-        });
-    }
-    for op in &txn.ops {
-        nested(2, out, |out| {
-            write_bytes(1, op.key().as_bytes(), out);
-            match op {
-                Op::Put(_, value) => write_bytes(2, value, out),
-                Op::Delete(_) => {}
-                Op::Add { delta, limit, .. } => {
-                    prost::encoding::sint64::encode(3, delta, out);
-                    if let Some(limit) = limit {
-                        write_number(4, *limit, out);
-                    }
-                }
-            }
-        });
-    }
+        }
+    });
+    wire::Commit { preconditions: preconditions.collect(), changes: changes.collect(), ..<_>::default() }
 }
 
 #[cfg(test)]
 mod tests {
-    use proto::recording::v1::change::Operation;
-    use proto::recording::v1::precondition::Condition;
-    use store::{Batch, Entry, Event, Key, KeyRange, State};
+    use store::{Batch, Entry, Event, State};
 
     use super::*;
 
@@ -410,7 +354,7 @@ mod tests {
         let timer = log.push_input("timer");
         log.push_read();
         log.push(&input("later", true));
-        log.complete_input(timer, &[]);
+        log.complete_input(timer, Vec::new());
         log.discard_last_read();
         log.push(&input("next", false));
         assert_eq!(kinds(&log), [input("timer", true), input("next", false)]);
@@ -428,7 +372,7 @@ mod tests {
         for log in [&mut used, &mut fresh] {
             log.restart(wire::Position::default(), 7);
             let slot = log.push_input("nodes");
-            log.complete_input(slot, &["n1".into(), String::new()]);
+            log.complete_input(slot, vec!["n1".into(), String::new()]);
             log.discard_last_read();
         }
         assert_eq!((used.snapshot(), used.error(), used.has_usual_size()), (fresh.snapshot(), None, true));

@@ -107,6 +107,6 @@ impl Inputs for Tape {
     }
 
     fn complete(&self, slot: usize, texts: Vec<String>) {
-        self.log().complete_input(slot, &texts);
+        self.log().complete_input(slot, texts);
     }
 }

@@ -193,7 +193,7 @@ struct OperationRecords {
 async fn read_operation(coordinator: &Coordinator, id: OperationId) -> Option<OperationRecords> {
     let read = |reader: &Reader<'_>| {
         let Some(entry) = reader.entry_of::<Operation>(&id) else { return Ok(None) };
-        let (operation, revision) = (Operation::in_entry(entry)?, entry.modified);
+        let (operation, revision) = Operation::decode_entry(entry)?;
         let encoded = entry.record().cloned().unwrap_or_default();
         let holds_subject = reader.entry(&record::busy_key(&operation.subject)).and_then(record::id_in) == Some(id);
         let (created, journal) = (operation.began_at(entry), record::journal(reader, id));
@@ -270,8 +270,7 @@ impl Drive<'_> {
 
     fn lane(&self, next: &NextStep) -> Lane {
         let machine = &self.machine;
-        let operation = machine.operation.heading();
-        let class = machine.participant.classify(&operation);
+        let class = machine.participant.classify(&machine.operation);
         let (is_aborted, is_finishing) = match next {
             NextStep::Run(step) => (machine.should_abort(*step), *step >= machine.workflow.no_return),
             NextStep::Undo(_) | NextStep::Fail(_) | NextStep::Succeed => (false, true),
@@ -279,7 +278,7 @@ impl Drive<'_> {
         if machine.failures > FAILURES_TRANSIENT_MAX && !is_aborted {
             return Lane::Normal;
         }
-        let is_urgent = is_finishing || order::is_urgent(class, &operation, Some(machine.workflow));
+        let is_urgent = is_finishing || order::is_urgent(class, &machine.operation, Some(machine.workflow));
         order::lane(is_urgent, self.transitions > 1 || machine.progress.entries > 0)
     }
 

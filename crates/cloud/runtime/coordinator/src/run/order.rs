@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use crate::queue::{Class, Lane};
-use crate::record::{Heading, Operation};
+use crate::record::Operation;
 use crate::workflow::Workflow;
 
 /// Whether the operation is urgent from its first step. A delete is: it has no step before its point of no return.
-pub(super) fn is_urgent(class: &Class, operation: &Heading<'_>, workflow: Option<&Workflow>) -> bool {
-    class.is_internal || operation.is_aborted || workflow.is_some_and(|workflow| workflow.no_return == 0)
+pub(super) fn is_urgent(class: &Class, operation: &Operation, workflow: Option<&Workflow>) -> bool {
+    class.is_internal || operation.abort.is_some() || workflow.is_some_and(|workflow| workflow.no_return == 0)
 }
 
 pub(super) fn lane(is_urgent: bool, has_started: bool) -> Lane {
@@ -27,8 +27,8 @@ pub(super) fn fair_order<'a, T>(
     operations.sort_by_key(|(operation, _)| operation.accepted.sort_key());
     let mut counts = BTreeMap::new();
     let ranked = operations.into_iter().map(|(operation, item)| {
-        let class = Class::of(&operation.heading());
-        let is_normal = !is_urgent(&class, &operation.heading(), workflow(&operation));
+        let class = Class::of(&operation);
+        let is_normal = !is_urgent(&class, &operation, workflow(&operation));
         let count = counts.entry((is_normal, class.flow)).or_insert(0_usize);
         *count += 1;
         ((is_normal, *count), item)

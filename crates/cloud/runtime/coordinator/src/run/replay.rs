@@ -70,7 +70,7 @@ impl Replayer {
         let (operation, workflow) = self.load(recording)?;
         let before = transition.before.clone().unwrap_or_default();
         let (changed, participant) = (Notify::new(), Participant::new(&self.coordinator.queues));
-        participant.classify(&operation.heading());
+        participant.classify(&operation);
         let mut machine = Machine {
             coordinator: &self.coordinator,
             workflow,

@@ -11,7 +11,7 @@ use planted::Bug;
 use store::{CommitError, Entry, Reader, Record, Revision, Txn};
 
 use super::{Coordinator, RETRY_BACKOFF, order, transition};
-use crate::record::{Heading, JournalEntry, Operation, OperationId};
+use crate::record::{JournalEntry, Operation, OperationId};
 use crate::takeover::{AttemptResult, CoordinatorList, ObservedOperation};
 
 /// An operation as it is in the store.
@@ -94,7 +94,7 @@ impl Coordinator {
             self.admitter.operation_ended(id);
             return self.take_over.lock().ended(id);
         };
-        let Some(Heading { owner, .. }) = Heading::of(entry) else { return };
+        let Ok((Operation { owner, .. }, _)) = Operation::decode_entry(entry) else { return };
         let (now, own) = (self.ring.world().now(), owner == self.options.owner);
         // The driver of an operation need not be notified of its creation, only of a later change by another process.
         if entry.modified > entry.created {
@@ -111,7 +111,7 @@ impl Coordinator {
                 None => {}
             }
         }
-        let observed = ObservedOperation { operation: id, owner: owner.to_owned(), mark: entry.modified };
+        let observed = ObservedOperation { operation: id, owner, mark: entry.modified };
         if self.take_over.lock().observed(now, observed) {
             self.orphans_changed.notify_one();
         }

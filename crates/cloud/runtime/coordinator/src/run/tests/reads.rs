@@ -70,8 +70,8 @@ impl Step<()> for Count {
     }
 }
 
-/// Runs [`Count`] to its end. Returns the number of requests for the newest revision.
-async fn count_heads(has_competitor: bool) -> usize {
+/// Begins [`Count`] for `owner`. Returns the number of the coordinator's requests for the newest revision.
+async fn count_heads(owner: &str, has_competitor: bool) -> usize {
     let world = world_sim::world();
     let real: Arc<dyn Store> = Arc::new(store::memory::open(&world));
     let lagging = Arc::new(LaggingStore { world: world.clone(), real: Arc::clone(&real), heads: AtomicUsize::new(0) });
@@ -98,7 +98,7 @@ async fn count_heads(has_competitor: bool) -> usize {
         subject: "it".to_owned(),
         input: bytes::Bytes::new(),
         budget: BOUND,
-        owner: NAME.to_owned(),
+        owner: owner.to_owned(),
         incarnation: coordinator.incarnation().expect("it has its name"),
         generation: store::Generation::FIRST,
         signature: None,
@@ -109,6 +109,10 @@ async fn count_heads(has_competitor: bool) -> usize {
     real.commit(txn).await.unwrap();
     world.sleep(BOUND).await;
 
+    if owner != NAME {
+        assert!(seen.lock().is_empty());
+        return lagging.heads.load(Ordering::SeqCst);
+    }
     assert_eq!(*seen.lock(), [0, 1, 2]);
     assert_eq!(
         view.try_complete().unwrap().peek(|reader| reader.count(Operation::all()) + reader.count(JournalEntry::all())),
@@ -121,7 +125,12 @@ async fn count_heads(has_competitor: bool) -> usize {
 fn reads_of_own_writes_need_no_request() {
     // One request loads the operation, and one follows the conflict.
     world_sim::run(async {
-        assert_eq!(count_heads(false).await, 1);
-        assert_eq!(count_heads(true).await, 2);
+        assert_eq!(count_heads(NAME, false).await, 1);
+        assert_eq!(count_heads(NAME, true).await, 2);
     });
+}
+
+#[test]
+fn operation_of_another_coordinator_needs_no_request() {
+    world_sim::run(async { assert_eq!(count_heads("other", false).await, 0) });
 }
