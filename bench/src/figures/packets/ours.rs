@@ -33,6 +33,7 @@ fn network(at: [usize; 2], mtu: u16, encrypted: bool) -> TrafficPath {
     }
     let guest = |port: usize| hosts.lab(at[port]).guest(&whole, &whole.ports[port]);
     let (from, to) = (guest(0), guest(1));
+    hosts.inspect(whole.spec.id);
     TrafficPath { at: to.v4(), from, to, _hosts: hosts }
 }
 
@@ -60,6 +61,7 @@ pub fn routed(mtu: u16) -> TrafficPath {
     }
     topology.ensure(&hosts);
     let (from, to) = (topology.guest(&hosts, 0, 0), topology.guest(&hosts, 1, 0));
+    topology.inspect(&hosts);
     TrafficPath { at: to.v4(), from, to, _hosts: hosts }
 }
 
@@ -80,6 +82,7 @@ fn with_external_gateway(floating: bool) -> (Hosts, Physical, Topology) {
 pub fn floating() -> TrafficPath {
     let (hosts, Physical(from), topology) = with_external_gateway(true);
     let to = topology.guest(&hosts, 0, 0);
+    topology.inspect(&hosts);
     TrafficPath { from, to, at: external_address(50), _hosts: hosts }
 }
 
@@ -87,6 +90,7 @@ pub fn floating() -> TrafficPath {
 pub fn snat() -> TrafficPath {
     let (hosts, Physical(to), topology) = with_external_gateway(false);
     let from = topology.guest(&hosts, 0, 0);
+    topology.inspect(&hosts);
     TrafficPath { from, to, at: IpAddr::V4(WORLD), _hosts: hosts }
 }
 

@@ -232,7 +232,7 @@ impl NodeNet {
             // If this fails, or the process dies meanwhile, the old rules remain intact.
             nft::apply(Some(&namespace), &rules.format(plan))?;
             network.rules = Some(rules);
-            self.clear_flow_cache(network, plan)?;
+            self.clear_flow_cache(plan)?;
         }
         // After the rules, which load the kernel module.
         netns::settings(&namespace, &[netns::SHORT_TIME_WAIT])?;

@@ -9,6 +9,7 @@ mod balancers;
 mod colocated;
 mod filter;
 mod floating;
+mod flow_cache;
 mod forwarding;
 mod frames;
 mod groups;

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use driver::underlay::{Peer, Tunnel};
-use driver::{NetworkState, PortLocation, PortState, RemoteState, Underlay};
+use driver::{NetworkId, NetworkState, PortLocation, PortState, RemoteState, Underlay};
 
 use super::guest::echoes;
 use super::{Guest, Lab, ip};
@@ -100,6 +100,24 @@ impl Hosts {
     /// Applies a network description on a host.
     pub fn ensure(&self, number: usize, state: &NetworkState) -> Result<(), NetError> {
         self.on(number, |lab| lab.net.ensure(state))
+    }
+
+    /// Inspects a network on all hosts, as their monitors do after a device has changed. That installs its flow cache.
+    pub fn inspect(&self, network: NetworkId) {
+        for host in 0..self.count() {
+            self.on(host, |lab| lab.net.repair(network)).unwrap();
+        }
+    }
+
+    /// Runs `action`, and returns the number of frames that have entered a network's bridge on a host meanwhile.
+    pub fn count_bridged(&self, host: usize, network: NetworkId, action: impl FnOnce()) -> usize {
+        let namespace = self.lab(host).net.tag().network(network);
+        let nft = |command| crate::programs::run(Some(&namespace), "nft", &[command], "").unwrap();
+        nft("table bridge lab { chain counting { type filter hook prerouting priority -400; counter; }; }");
+        action();
+        let listed = nft("list table bridge lab");
+        nft("delete table bridge lab");
+        listed.split_whitespace().skip_while(|word| *word != "packets").nth(1).unwrap().parse().unwrap()
     }
 
     fn clear(&self) {

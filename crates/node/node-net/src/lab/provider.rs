@@ -117,9 +117,7 @@ impl Site {
 
     /// Inspects the network on both hosts, as their monitors do after a device has changed.
     pub fn inspect(&self) {
-        for host in 0..self.hosts.count() {
-            self.hosts.on(host, |lab| lab.net.repair(self.network.spec.id)).unwrap();
-        }
+        self.hosts.inspect(self.network.spec.id);
     }
 
     /// Inspects these networks on a host, and returns the problems that its agent would report.
@@ -133,13 +131,7 @@ impl Site {
 
     /// Runs `action`, and returns the number of frames that have entered the network's bridge on a host meanwhile.
     pub fn count_bridged(&self, host: usize, action: impl FnOnce()) -> usize {
-        let namespace = self.namespace(host);
-        let nft = |command| programs::run(Some(&namespace), "nft", &[command], "").unwrap();
-        nft("table bridge lab { chain counting { type filter hook prerouting priority -400; counter; }; }");
-        action();
-        let listed = nft("list table bridge lab");
-        nft("delete table bridge lab");
-        listed.split_whitespace().skip_while(|word| *word != "packets").nth(1).unwrap().parse().unwrap()
+        self.hosts.count_bridged(host, self.network.spec.id, action)
     }
 
     /// Checks that both directions of a connection to an echo server use the flow cache of a host.

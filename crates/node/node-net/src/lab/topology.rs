@@ -83,6 +83,11 @@ impl Topology {
         }
     }
 
+    /// [Inspects](Hosts::inspect) the networks.
+    pub fn inspect(&self, hosts: &Hosts) {
+        self.networks.iter().for_each(|(network, _)| hosts.inspect(network.spec.id));
+    }
+
     /// Starts the guest of a port.
     pub fn guest(&self, hosts: &Hosts, network: usize, port: usize) -> Guest {
         let (state, at) = &self.networks[network];

@@ -112,7 +112,7 @@ impl NodeNet {
         let Some(update) = rules.update(before, now) else { return Ok(false) };
         if !update.is_empty() {
             update.apply(&self.tag.network(now.id()))?;
-            self.clear_flow_cache(network, now)?;
+            self.clear_flow_cache(now)?;
         }
         network.rules = Some(rules);
         Ok(true)

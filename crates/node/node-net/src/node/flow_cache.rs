@@ -1,4 +1,4 @@
-//! Installs and clears the flow cache of a provider network (`rules/flow_cache.rs`).
+//! Installs and clears the flow cache of a network (`rules/flow_cache.rs`).
 //!
 //! Traffic does not depend on the cache. So the inspection that follows each change of a device installs it, where it
 //! delays neither a boot nor a migration, and a kernel without egress hooks (before Linux 5.16) only causes a warning.
@@ -23,23 +23,14 @@ const CONNTRACK_SETTINGS: [(&str, &str); 4] = [
     ("netfilter/nf_conntrack_tcp_timeout_max_retrans", "86400"),
 ];
 
-impl Network {
-    fn may_have_flow_cache(&self, plan: &Plan<'_>) -> bool {
-        plan.spec.uplink.is_some() || !self.flow_cache.is_empty()
-    }
-}
-
 impl NodeNet {
     /// Connects the cache to the network's present devices.
     pub(super) fn ensure_flow_cache(&self, network: &mut Network, plan: &Plan<'_>) -> Result<(), NetError> {
-        if !network.may_have_flow_cache(plan) {
-            return Ok(());
-        }
         let namespace = self.tag.network(plan.id());
         let table = build_table(plan, &rtnetlink::links(Some(&namespace))?);
         if table != network.flow_cache {
             if let Err(error) = install(&namespace, &table) {
-                tracing::warn!(network = %plan.id(), %error, "a provider network runs without its flow cache");
+                tracing::warn!(network = %plan.id(), %error, "a network runs without its flow cache");
             }
             // Even after a failure, which would only be repeated with the same devices.
             network.flow_cache = table;
@@ -48,10 +39,7 @@ impl NodeNet {
     }
 
     /// Discards the verdicts of the rules and group members that were just replaced.
-    pub(super) fn clear_flow_cache(&self, network: &Network, plan: &Plan<'_>) -> Result<(), NetError> {
-        if !network.may_have_flow_cache(plan) {
-            return Ok(());
-        }
+    pub(super) fn clear_flow_cache(&self, plan: &Plan<'_>) -> Result<(), NetError> {
         let namespace = self.tag.network(plan.id());
         let mut change = Change::of_netdev(TABLE);
         list_sets().for_each(|set| change.clear(&set));

@@ -50,7 +50,7 @@ pub(super) fn write_chains(text: &mut String, plan: &Plan<'_>) {
         discovery::remote_to_interface(text);
     }
     to_devices(text, plan);
-    flow_cache::write_mark_chain(text, plan);
+    flow_cache::write_mark_chains(text, plan);
 }
 
 /// Runs first on arrival, before the bridge passes the packet to conntrack.

@@ -42,6 +42,7 @@ fn build_network_parts(plan: &Plan<'_>) -> Parts {
     bridge::add_network(&mut parts, plan);
     remote::add_network(&mut parts, plan);
     discovery::add_network(&mut parts, plan);
+    flow_cache::add_network(&mut parts, plan);
     filter::add_network(&mut parts, plan);
     stateless::add_network(&mut parts, plan);
     uplink::add_network(&mut parts, plan);
@@ -55,7 +56,7 @@ fn build_port_parts(plan: &Plan<'_>, port: &PlannedPort<'_>) -> Parts {
     sources::add_port(&mut parts, plan, port);
     remote::add_port(&mut parts, plan, port);
     discovery::add_port(&mut parts, plan, port);
-    flow_cache::add_port(&mut parts, plan, port);
+    flow_cache::add_port(&mut parts, port);
     filter::add_port(&mut parts, plan, port);
     stateless::add_port(&mut parts, plan, port);
     uplink::add_port(&mut parts, plan, port);

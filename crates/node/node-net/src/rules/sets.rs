@@ -57,7 +57,7 @@ sets! {
     LocalTargets = Bridge "local_targets" "typeof @th,64,128";
     /// The frames that may enter the flow cache.
     CachedSenders = Bridge "cached_senders" "type mark . ether_addr";
-    CachedReceivers = Bridge "cached_receivers" "type mark . ether_addr";
+    CachedReceivers = Bridge "cached_receivers" "type ifname . ether_addr";
 
     /// The chains of stateful security groups.
     Egress = Inet "egress_rules" "type mark : verdict";

@@ -1,7 +1,7 @@
 //! Provider networks: connectivity, migration, routers, load balancers and repair. The suite `kernel` tests VLANs.
 
 mod flow_cache;
-mod frames;
+pub(super) mod frames;
 
 use std::sync::Arc;
 

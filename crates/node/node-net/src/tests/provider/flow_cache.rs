@@ -41,7 +41,7 @@ fn connections_stay_cached_through_restart_repair_migration() {
     let mut streams = [site.router.v4(), site.router.v6()].map(|address| guest.connect(address, 7).unwrap());
     streams.iter_mut().for_each(|stream| site.assert_cached(0, stream));
     let listed = programs::run(Some(&site.namespace(0)), "nft", &["list", "ruleset"], "").unwrap();
-    assert_eq!(listed.matches("fwd to").count(), 4, "an operator can list the rules");
+    assert_eq!(listed.matches("goto deliver").count(), 4, "an operator can list the rules");
 
     site.hosts.first.restart();
     site.ensure();
@@ -133,7 +133,6 @@ fn entry_admits_only_its_own_tap_and_headers() {
         assert_eq!(count(&guest, router, [frame]), [1]);
     }
     assert!(!is_cached(&site, &guest, &datagram(&guest, 9, 9)), "a broadcast has further receivers");
-    assert!(!is_cached(&site, &guest, &unicast(&guest, &neighbour, 9)));
 }
 
 #[test]

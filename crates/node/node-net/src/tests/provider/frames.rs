@@ -17,11 +17,11 @@ use crate::tests::topology::Topology;
 
 const BROADCAST: [u8; 6] = [0xff; 6];
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
-pub(super) const IPV4: u16 = 0x0800;
+pub(crate) const IPV4: u16 = 0x0800;
 const ARP: u16 = 0x0806;
 const IPV6: u16 = 0x86dd;
 /// The end of the frames that a test counts.
-pub(super) const COUNTED: &[u8] = b"counted!";
+pub(crate) const COUNTED: &[u8] = b"counted!";
 
 fn broadcast(from: &Guest, kind: u16, payload: &[u8]) -> Vec<u8> {
     ethernet(BROADCAST, mac(&from.mac), kind, payload)
@@ -61,7 +61,7 @@ fn drain(from: &Guest, sender: &Nic, receiver: &Nic) -> Vec<Vec<u8>> {
 }
 
 /// Sends each frame, and returns how often it has arrived.
-pub(super) fn count<const N: usize>(from: &Guest, to: &Guest, frames: [Vec<u8>; N]) -> [usize; N] {
+pub(crate) fn count<const N: usize>(from: &Guest, to: &Guest, frames: [Vec<u8>; N]) -> [usize; N] {
     let sender = from.nic();
     let receiver = to.nic();
     frames.map(|frame| {
