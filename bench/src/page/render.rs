@@ -23,6 +23,7 @@ pub fn render_page(results: &Results) -> String {
         .replace("{previous}", &previous.commit)
         .replace("{machine}", machine)
         .replace("{generator}", &format!("`{generator_profile}` at optimisation level {generator_opt_level}"))
+        .replace("{headlines}", render_headlines(results).trim_end())
         .replace("{sections}", sections.trim_end())
 }
 
@@ -34,14 +35,14 @@ fn render_run(run: &Run, results: &Results) -> String {
         return format!("Not measured with this build: {command}.\n\n");
     };
     let shown = lines.iter().filter(|line| !run.omitted.iter().any(|part| line.measure.contains(part)));
-    let rows: Vec<_> = shown.map(list_cells).collect();
+    let rows: Vec<_> = shown.map(|line| list_cells(run, line)).collect();
     let head = ["measure", "result", "target", previous, "ratio", "baseline", "of the baseline", "notes"];
     format!("{command}\n\n{}\n", render_table(head, &rows))
 }
 
-fn list_cells(line: &TableLine) -> [&str; 8] {
+fn list_cells<'a>(run: &Run, line: &'a TableLine) -> [&'a str; 8] {
     let TableLine { measure, result, target, previous, ratio_to_previous, baseline, share_of_baseline, note } = line;
-    [measure, result, target, previous, ratio_to_previous, baseline, share_of_baseline, note].map(String::as_str)
+    [run.shorten(measure), result, target, previous, ratio_to_previous, baseline, share_of_baseline, note]
 }
 
 /// A table without its empty columns.
@@ -58,15 +59,19 @@ fn render_table<const N: usize>(head: [&str; N], rows: &[[&str; N]]) -> String {
     table
 }
 
-/// Replaces the text between the README's markers with the headline figures that were measured.
-pub fn update_readme(readme: &str, results: &Results) -> anyhow::Result<String> {
-    let (before, rest) = readme.split_once(README_START).with_context(|| format!("the README lacks {README_START}"))?;
-    let (_, after) = rest.split_once(README_END).with_context(|| format!("the README lacks {README_END}"))?;
+fn render_headlines(results: &Results) -> String {
     let rows = HEADLINES.iter().filter_map(|headline| {
         let line = results.runs.get(headline.run.args)?.iter().find(|line| line.measure == headline.measure)?;
         Some([headline.label, line.result.as_str()])
     });
-    let table = render_table(["measure", "result"], &rows.collect::<Vec<_>>());
+    render_table(["measure", "result"], &rows.collect::<Vec<_>>())
+}
+
+/// Replaces the text between the README's markers with the headline figures that were measured.
+pub fn update_readme(readme: &str, results: &Results) -> anyhow::Result<String> {
+    let (before, rest) = readme.split_once(README_START).with_context(|| format!("the README lacks {README_START}"))?;
+    let (_, after) = rest.split_once(README_END).with_context(|| format!("the README lacks {README_END}"))?;
+    let table = render_headlines(results);
     let Provenance { build, machine, .. } = &results.provenance;
     let origin = format!("The release build of {}, with fake nodes. All processes share {machine}.", build.commit);
     Ok(format!("{before}{README_START}\n{origin}\n\n{table}\n{README_END}{after}"))

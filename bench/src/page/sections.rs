@@ -29,6 +29,12 @@ impl Run {
         Run { args, subject, omitted: &[] }
     }
 
+    /// The name of a row, without that of the layout or scenario, which the section's text describes.
+    pub fn shorten<'a>(&self, measure: &'a str) -> &'a str {
+        let variant = self.args.split(' ').skip_while(|word| !["--layout", "--scenario"].contains(word)).nth(1);
+        variant.and_then(|variant| measure.strip_prefix(variant)?.strip_prefix(": ")).unwrap_or(measure)
+    }
+
     const fn omit(self, omitted: &'static [&'static str]) -> Run {
         Run { omitted, ..self }
     }
@@ -45,7 +51,7 @@ pub struct Section {
     pub is_default: bool,
 }
 
-/// A figure of the README.
+/// A figure at the top of the page, and in the README.
 pub struct Headline {
     pub label: &'static str,
     pub run: Run,
@@ -65,36 +71,62 @@ pub const LARGE: Run = Run::new("scale --layout tenth --phase lists,idle,agents,
     "CPU per create",
 ]);
 
+const OVERLOAD: Run = Run::new("overload --scenario fifty-obey --pairs 1", Subject::BothBinaries);
+const ALONE: Run = Run::new("alone", Subject::Binary);
+const STREAMS: Run = Run::new("packets --traffic stream,round-trips", Subject::KernelPath);
+const BALANCERS: Run = Run::new("balancers", Subject::Binary);
+const UNDO: Run = Run::new("undo --cycles 2000", Subject::Binary);
+
 pub const HEADLINES: &[Headline] = &[
     Headline {
-        label: "servers created until `ACTIVE`, on a cluster of three control hosts with 500 nodes",
+        label: "servers created per second until they are `ACTIVE`, on a cluster of three with 500 nodes",
         run: CLUSTER,
         measure: "servers created to ACTIVE",
     },
     Headline {
-        label: "the same on one host's embedded store, with 50 nodes",
+        label: "API requests per second on that cluster, with nine reads to one create",
+        run: MIXED_ON_CLUSTER,
+        measure: "mixed requests",
+    },
+    Headline {
+        label: "servers created per second on a single control host, with 50 nodes",
         run: ROUNDS,
         measure: "first round: servers created to ACTIVE",
     },
     Headline {
-        label: "the same on one etcd member, while filling 500 nodes with 50,000 servers in 2,000 projects",
-        run: RESTART,
-        measure: "tenth: servers created to ACTIVE",
+        label: "the control plane's time for one new server, in an idle cell",
+        run: ALONE,
+        measure: "one create alone to ACTIVE, p50",
     },
     Headline {
-        label: "from a restart of that cell's only control process until a new server is `ACTIVE`",
-        run: RESTART,
-        measure: "tenth: control restart: a new server is ACTIVE",
+        label: "the same for a quiet tenant, while fifty projects flood the cell",
+        run: OVERLOAD,
+        measure: "fifty-obey: quiet create to ACTIVE, p50",
     },
     Headline {
-        label: "longest time without a write, when one of three control processes of such a cell is killed",
+        label: "pause in writes when one of three control processes is killed, with 50,000 servers",
         run: LARGE,
         measure: "tenth: failover: longest time without a write",
     },
     Headline {
-        label: "requests with nine reads to one create, on a cluster",
-        run: MIXED_ON_CLUSTER,
-        measure: "mixed requests",
+        label: "from the restart of such a cell's only control process until a new server is `ACTIVE`",
+        run: RESTART,
+        measure: "tenth: control restart: a new server is ACTIVE",
+    },
+    Headline {
+        label: "one TCP connection between two hosts, through security groups and without encryption",
+        run: STREAMS,
+        measure: "two hosts: one connection",
+    },
+    Headline {
+        label: "outage of a load balancer when its host dies",
+        run: BALANCERS,
+        measure: "the outage when a load balancer's host dies",
+    },
+    Headline {
+        label: "undo of the deletion of 100 servers with a volume each",
+        run: UNDO,
+        measure: "undo 100 servers with a volume each",
     },
 ];
 
@@ -150,7 +182,7 @@ pub const SECTIONS: &[Section] = &[
             "Here the flood comes from fifty projects whose clients obey `Retry-After`. `--help` describes the other",
             "scenarios.",
         ],
-        runs: &[Run::new("overload --scenario fifty-obey --pairs 1", Subject::BothBinaries)],
+        runs: &[OVERLOAD],
         is_default: true,
     },
     Section {
@@ -214,18 +246,14 @@ pub const SECTIONS: &[Section] = &[
         name: "requests",
         title: "Single requests",
         method: &["Reads, logins and one create at a time, with the embedded store."],
-        runs: &[
-            Run::new("reads", Subject::Binary),
-            Run::new("tokens", Subject::Binary),
-            Run::new("alone", Subject::Binary),
-        ],
+        runs: &[Run::new("reads", Subject::Binary), Run::new("tokens", Subject::Binary), ALONE],
         is_default: true,
     },
     Section {
         name: "streams",
         title: "TCP throughput and latency",
         method: &["The paths and baselines are those of the [small packets](#networks)."],
-        runs: &[Run::new("packets --traffic stream,round-trips", Subject::KernelPath)],
+        runs: &[STREAMS],
         is_default: true,
     },
     Section {
@@ -256,6 +284,16 @@ pub const SECTIONS: &[Section] = &[
         is_default: true,
     },
     Section {
+        name: "site",
+        title: "Backup and recovery of a site",
+        method: &[
+            "The destination is a directory. Both directions pass over the data twice: between the disk and the",
+            "cell's blobs, and between those and the [destination](backups.md#the-copy-outside-the-site).",
+        ],
+        runs: &[Run::new("volumes --part site --storage local --backup-mib 2048", Subject::Binary)],
+        is_default: true,
+    },
+    Section {
         name: "guests",
         title: "Guests",
         method: &[
@@ -272,7 +310,7 @@ pub const SECTIONS: &[Section] = &[
             "Clients and members run in the load generator, so no guest takes CPU time. The baseline is bare HAProxy",
             "with one thread, on the same path. TLS is version 1.3, with an RSA key of 2,048 bits.",
         ],
-        runs: &[Run::new("balancers", Subject::Binary)],
+        runs: &[BALANCERS],
         is_default: true,
     },
     Section {
@@ -282,7 +320,7 @@ pub const SECTIONS: &[Section] = &[
             "With fake nodes. Cycles of create and delete alternate between a cell with a [recycle bin](undo.md) and",
             "one without, which is the baseline. `import` writes the records of a takeover, without a source cloud.",
         ],
-        runs: &[Run::new("undo --cycles 2000", Subject::Binary), Run::new("import", Subject::Binary)],
+        runs: &[UNDO, Run::new("import", Subject::Binary)],
         is_default: true,
     },
     Section {

@@ -68,12 +68,13 @@ fn measured_code_must_be_a_release_build_of_the_commit() {
 }
 
 #[test]
-fn partial_page_has_each_figure_once_and_all_headings() {
+fn partial_page_has_its_figures_and_all_headings() {
     let page = render_page(&create_results());
     let table = " --against bbbb`\n\n| measure | result | target | bbbb | ratio |\n| --- | --- | --- | --- | --- |\n\
                  | servers created to ACTIVE | 700/s | ≥ 1,000/s: **missed** | 350/s | 2 |\n";
     assert!(page.contains(table), "{page}");
-    assert_eq!(page.matches("700/s").count(), 1);
+    assert_eq!(page.matches("700/s").count(), 2, "at the top, and in its section");
+    assert_eq!(LARGE.shorten("tenth: memory, etcd"), "memory, etcd");
     assert!(page.contains("Not measured with this build: `cargo xtask bench reads`"));
     assert!(SECTIONS.iter().all(|section| page.contains(&format!("\n## {}\n", section.title))));
 }
