@@ -28,7 +28,7 @@ const CELL: &[&str] = &[
     "wireguard-tools",
 ];
 
-/// Additional packages for the tests: `dig`, `ping`, etcd and NATS, userspace WireGuard, and a C compiler and git for
+/// Additional packages for the tests: `dig`, `ping`, etcd and NATS, userspace WireGuard, GnuPG, and a C compiler and git for
 /// developers.
 const TESTS: &[&str] = &[
     "bind9-dnsutils",
@@ -37,6 +37,9 @@ const TESTS: &[&str] = &[
     "etcd-server",
     "gcc",
     "git",
+    "gpg",
+    "gpg-agent",
+    "gpgv",
     "iputils-ping",
     "libc6-dev",
     "nats-server",
@@ -64,6 +67,11 @@ pub(crate) fn for_a_cell() -> anyhow::Result<()> {
 /// Installs the packages for `cargo xtask package`.
 pub(crate) fn for_packages() -> anyhow::Result<()> {
     install(PACKAGING.iter().chain(guest_image::PACKAGES).copied().collect())
+}
+
+/// Installs the tools that index and sign an apt repository.
+pub(crate) fn for_repositories() -> anyhow::Result<()> {
+    install(["apt-utils", "gpg", "gpg-agent", "xz-utils"].into())
 }
 
 /// Installs the packages for building a host root file system.

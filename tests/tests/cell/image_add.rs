@@ -2,6 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::Command;
 use std::sync::mpsc;
 
@@ -184,4 +185,58 @@ fn remote_operator_adds_to_the_same_series() {
     run(&mut mirror.build_command(&cell)).unwrap();
     assert_eq!(mirror.count_requests("GET /data"), 1);
     assert_eq!(count_images(&cell.admin()), [1, 0]);
+}
+
+/// Serves the files of a directory.
+fn serve_directory(dir: &Path) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("http://{}", listener.local_addr().expect("it is bound"));
+    let dir = dir.to_owned();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+            let name = head.first().and_then(|line| line.split([' ', '/']).nth(2)).unwrap_or_default();
+            let file = std::fs::read(dir.join(name));
+            let status = if file.is_ok() { "200 OK" } else { "404 Not Found" };
+            let body = file.unwrap_or_default();
+            let head = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n", body.len());
+            let _client_may_disconnect = stream.write_all(&[head.into_bytes(), body].concat());
+        }
+    });
+    url
+}
+
+#[test]
+fn signature_of_the_checksums_is_verified() {
+    let cell = Cell::start(1);
+    create_disk(&cell, "1G");
+    let shell = |script: &str| {
+        let mut shell = Command::new("sh");
+        let output = shell.args(["-ec", script]).current_dir(cell.dir()).env("GNUPGHOME", cell.dir()).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    };
+    shell(
+        "mv disk.qcow2 ubuntu-24.04-server-cloudimg-amd64.img; sha256sum *.img > SHA256SUMS
+         trap 'gpgconf --kill gpg-agent' EXIT
+         gpg --batch --passphrase '' --quick-generate-key mirror ed25519
+         gpg --export > key.gpg; gpg --armor --export | sed 's/$/\\r/' > key.asc
+         gpg --detach-sign --output signature SHA256SUMS",
+    );
+    let url = serve_directory(cell.dir());
+    let add = |options: &[&str]| {
+        let mut command = cell.command(&["image", "add", "noble", "--json", "--mirror", &url]);
+        run(command.args(options).current_dir(cell.dir()).env("no_proxy", "*"))
+    };
+    assert!(add(&["--keyring", "key.gpg"]).unwrap_err().contains("has no signature"));
+    assert!(add(&["--keyring", "SHA256SUMS"]).unwrap_err().contains("no OpenPGP public key"));
+    assert_eq!(add(&[]).unwrap()["signed"], false);
+
+    shell("mv signature SHA256SUMS.gpg");
+    assert!(add(&[]).unwrap_err().contains("cannot be verified"), "the key is not Ubuntu's");
+    for keyring in ["key.gpg", "key.asc"] {
+        assert_eq!(add(&["--keyring", keyring]).unwrap()["signed"], true);
+    }
+    shell("echo >> SHA256SUMS");
+    assert!(add(&["--keyring", "key.gpg"]).unwrap_err().contains("cannot be verified"));
 }

@@ -7,6 +7,7 @@ pub mod catalog;
 mod checksum;
 mod download;
 mod series;
+mod signature;
 
 use anyhow::Context;
 use serde_json::{Value, json};
@@ -19,6 +20,7 @@ use super::{stdout, table};
 use catalog::{RELEASES, Release};
 use download::Downloader;
 use series::{Image, Selection, Series};
+use signature::Signers;
 
 /// `mainstay image`.
 pub fn run(args: &ImageArgs) -> anyhow::Result<()> {
@@ -48,12 +50,16 @@ fn add(client: &ClientArgs, args: &AddImage) -> anyhow::Result<()> {
     let release = Release::find(&args.distribution)?;
     let source = release.source();
     let directories = source.list_directories(args.mirror.as_deref())?;
+    let signers = match &args.keyring {
+        Some(file) => Some(Signers::read(file)?),
+        None => release.find_signers(args.mirror.as_ref().is_some_and(|mirror| !mirror.trim().is_empty())),
+    };
     let name = args.name.clone().unwrap_or_else(|| release.name());
     let access = AdminAccess::select(client, args.openrc.as_deref())?;
     let mut series = Series { api: access.log_in()?, name: &name, release };
     series.delete_pending()?;
 
-    let downloader = Downloader { timeout: args.timeout };
+    let downloader = Downloader { timeout: args.timeout, signers };
     eprintln!("fetching the checksum of {}", source.image_file);
     let build = downloader.find_build(&source, &directories)?;
     let is_new = series.lacks(&build.checksum)?;
@@ -62,7 +68,7 @@ fn add(client: &ClientArgs, args: &AddImage) -> anyhow::Result<()> {
         let file = downloader.download(&build).with_context(|| format!("{name} was not added from {}", build.url))?;
         // A slow download outlasts a token.
         series.api = access.log_in()?;
-        eprintln!("the checksum matches; uploading to the cell");
+        eprintln!("the {}checksum matches; uploading to the cell", if build.is_signed { "signed " } else { "" });
         series.add(&build.checksum, file)?;
     }
     let Selection { current, hidden } = series.hide_others(&build.checksum)?;
@@ -85,6 +91,7 @@ fn add(client: &ClientArgs, args: &AddImage) -> anyhow::Result<()> {
     let value = json!({
         "id": current.id, "name": name, "changed": is_new || !hidden.is_empty(), "replaced": hidden, "user": user,
         "checksum": build.checksum.to_string(), "url": build.url.as_str(), "flavor": flavor, "next": next,
+        "signed": build.is_signed,
     });
     stdout::print(client.output, &text, &value)
 }

@@ -6,6 +6,8 @@ use anyhow::Context;
 use serde_json::{Value, json};
 use url::Url;
 
+use super::signature::{ALMALINUX_KEYS, ROCKY_KEYS, Signers, UBUNTU_KEYS};
+
 /// A Linux distribution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Distribution {
@@ -89,6 +91,18 @@ impl Release {
     /// Whether it is compiled for x86-64-v3, and so does not boot on an older CPU model.
     pub fn needs_avx2(&self) -> bool {
         self.is_enterprise_linux() && self.version != "9"
+    }
+
+    /// The keys that sign its checksums. A mirror need not have the signature.
+    pub fn find_signers(&self, is_mirror: bool) -> Option<Signers> {
+        let (keys, is_always_signed) = match self.distribution {
+            Distribution::Debian { .. } => return None,
+            Distribution::Ubuntu { .. } => (UBUNTU_KEYS, true),
+            Distribution::Alma => (ALMALINUX_KEYS, true),
+            // Only some of its releases and builds are.
+            Distribution::Rocky => (ROCKY_KEYS, false),
+        };
+        Some(Signers { keys: keys.to_vec(), is_required: is_always_signed && !is_mirror })
     }
 
     pub fn source(&self) -> Source {

@@ -1,6 +1,6 @@
 //! Reads published checksum files, in the GNU and BSD forms. Pure.
 //!
-//! The lines of an OpenPGP cleartext signature are skipped, and the signature is not verified.
+//! The lines of an OpenPGP cleartext signature are skipped. Only detached signatures are verified.
 
 use std::fmt;
 

@@ -15,9 +15,12 @@ use url::Url;
 
 use super::catalog::Source;
 use super::checksum::{self, Checksum};
+use super::signature::{SignatureError, Signers};
 
 const REDIRECTS_MAX: usize = 10;
 const CHECKSUM_FILE_BYTES_MAX: u64 = 4 << 20;
+/// The suffixes of a checksum file's detached signature.
+const SIGNATURE_SUFFIXES: [&str; 4] = [".gpg", ".asc", ".sig", ".sign"];
 /// About ten times the size of the listed images. An endless response must not fill the disk.
 const IMAGE_BYTES_MAX: u64 = 8 << 30;
 /// Ends a download that trickles.
@@ -29,12 +32,14 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub struct Build {
     pub url: Url,
     pub checksum: Checksum,
+    /// Whether the checksum's signature was verified.
+    pub is_signed: bool,
 }
 
 /// The type of a requested file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FileType {
-    /// Only TLS authenticates it, so no redirect may leave https.
+    /// TLS may be all that authenticates it, so no redirect may leave https.
     Checksums,
     /// Its checksum authenticates it.
     Image,
@@ -44,6 +49,8 @@ enum FileType {
 pub struct Downloader {
     /// The longest time without data.
     pub timeout: Duration,
+    /// `None`: the checksums have no signature.
+    pub signers: Option<Signers>,
 }
 
 impl Downloader {
@@ -58,10 +65,12 @@ impl Downloader {
                 attempts.push(format!("{url}: {}", response.status()));
                 continue;
             }
-            let bytes = response.body_mut().with_config().limit(CHECKSUM_FILE_BYTES_MAX).read_to_vec();
-            let bytes = bytes.map_err(|error| self.explain(error)).with_context(failure)?;
+            let bytes = self.read_small_file(&mut response).with_context(failure)?;
             match checksum::find(&String::from_utf8_lossy(&bytes), &source.image_file) {
-                Some(checksum) => return Ok(Build { url: directory.join(&source.image_file)?, checksum }),
+                Some(checksum) => {
+                    let is_signed = self.verify_signature(&url, &bytes)?;
+                    return Ok(Build { url: directory.join(&source.image_file)?, checksum, is_signed });
+                }
                 None => attempts.push(format!("{url}: it has no SHA-256 or SHA-512 for this file")),
             }
         }
@@ -70,6 +79,49 @@ impl Downloader {
             "no checksum of {} was found. Name a directory that has one with --mirror\n  {attempts}",
             source.image_file
         )
+    }
+
+    /// Verifies the signature beside the checksum file at `url`. Returns false if none is required, and none can be verified.
+    fn verify_signature(&self, url: &Url, checksums: &[u8]) -> anyhow::Result<bool> {
+        let Some(signers) = &self.signers else { return Ok(false) };
+        let Some(signature) = self.fetch_signature(url)? else {
+            ensure!(!signers.is_required, "{url} has no signature ({})", SIGNATURE_SUFFIXES.join(", "));
+            eprintln!("warning: {url} has no signature");
+            return Ok(false);
+        };
+        match signers.verify(checksums, &signature) {
+            Ok(()) => Ok(true),
+            Err(error @ SignatureError::NoProgram) if !signers.is_required => {
+                eprintln!("warning: the signature of {url} is not verified, because {error}");
+                Ok(false)
+            }
+            Err(error) => Err(error).with_context(|| {
+                format!(
+                    "the signature of {url} cannot be verified. If it is by another key that you trust, pass --keyring"
+                )
+            }),
+        }
+    }
+
+    fn fetch_signature(&self, signed: &Url) -> anyhow::Result<Option<Vec<u8>>> {
+        for suffix in SIGNATURE_SUFFIXES {
+            let mut url = signed.clone();
+            url.set_path(&format!("{}{suffix}", signed.path()));
+            let failure = || format!("cannot fetch {url}");
+            let mut response = self.get(&url, FileType::Checksums).with_context(failure)?;
+            match response.status() {
+                StatusCode::OK => return self.read_small_file(&mut response).with_context(failure).map(Some),
+                // A bucket answers 403 for a missing file.
+                StatusCode::NOT_FOUND | StatusCode::FORBIDDEN => {}
+                status => bail!("{}: {status}", failure()),
+            }
+        }
+        Ok(None)
+    }
+
+    fn read_small_file(&self, response: &mut Response<Body>) -> anyhow::Result<Vec<u8>> {
+        let bytes = response.body_mut().with_config().limit(CHECKSUM_FILE_BYTES_MAX).read_to_vec();
+        bytes.map_err(|error| self.explain(error))
     }
 
     /// Streams a build into a temporary file, verifies it, and returns the file at its start.
