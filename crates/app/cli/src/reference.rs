@@ -6,6 +6,7 @@ mod ports;
 mod properties;
 mod server_states;
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -53,12 +54,15 @@ fn commands() -> String {
     all.build();
     for group in GROUPS {
         let _infallible = write!(page, "\n## {}\n", group.title);
-        group.find_commands(&all).into_iter().for_each(|command| describe(&mut page, "mainstay", command));
+        for command in group.find_commands(&all) {
+            describe(&mut page, "mainstay", command, &mut BTreeMap::new());
+        }
     }
     page
 }
 
-fn describe(page: &mut String, before: &str, command: &clap::Command) {
+/// `shown` has the latest row of each option, among the subcommands of one top-level command.
+fn describe(page: &mut String, before: &str, command: &clap::Command, shown: &mut BTreeMap<String, String>) {
     let name = format!("{before} {}", command.get_name());
     let about = command.get_long_about().or_else(|| command.get_about()).map(ToString::to_string).unwrap_or_default();
     let parts: Vec<_> =
@@ -68,17 +72,35 @@ fn describe(page: &mut String, before: &str, command: &clap::Command) {
     let is_top_level = before == "mainstay";
     if is_top_level || parts.is_empty() || command.get_arguments().any(|arg| !is_common(arg)) {
         let _infallible = write!(page, "\n### {name}{positional}\n\n{}\n", sentence(&about));
-        let rows: String = command.get_arguments().filter(|arg| !is_common(arg)).map(row).collect();
-        if !rows.is_empty() {
-            let _infallible = write!(page, "\n| option | |\n| --- | --- |\n{rows}");
-        }
+        describe_options(page, command, shown);
     }
     let examples = find_examples(&name);
     if is_top_level && !examples.is_empty() {
         let lines: Vec<_> = examples.iter().map(|it| format!("mainstay {}  # {}", it.line, it.purpose)).collect();
         let _infallible = write!(page, "\n```sh\n{}\n```\n", lines.join("\n"));
     }
-    parts.into_iter().for_each(|part| describe(page, &name, part));
+    parts.into_iter().for_each(|part| describe(page, &name, part, shown));
+}
+
+/// Writes a table of the options, and only the names of those that a previous subcommand has explained.
+fn describe_options(page: &mut String, command: &clap::Command, shown: &mut BTreeMap<String, String>) {
+    let mut rows = String::new();
+    let mut repeated = Vec::new();
+    for arg in command.get_arguments().filter(|arg| !is_common(arg)) {
+        let name = arg.get_long().map_or_else(|| arg.to_string(), |long| format!("--{long}"));
+        let row = row(arg);
+        if shown.insert(name.clone(), row.clone()).as_ref() != Some(&row) {
+            rows.push_str(&row);
+        } else if !arg.is_positional() {
+            repeated.push(format!("`{name}`"));
+        }
+    }
+    if !rows.is_empty() {
+        let _infallible = write!(page, "\n| option | |\n| --- | --- |\n{rows}");
+    }
+    if !repeated.is_empty() {
+        let _infallible = write!(page, "\nAs above: {}.\n", repeated.join(", "));
+    }
 }
 
 fn is_common(arg: &clap::Arg) -> bool {
@@ -88,7 +110,7 @@ fn is_common(arg: &clap::Arg) -> bool {
 fn row(arg: &clap::Arg) -> String {
     let mut text = help(arg);
     let defaults: Vec<_> = arg.get_default_values().iter().map(|value| value.to_string_lossy()).collect();
-    if !defaults.join("").is_empty() {
+    if arg.get_action().takes_values() && !defaults.join("").is_empty() {
         let _infallible = write!(text, " Default: `{}`.", defaults.join("`, `"));
     }
     if let Some(variable) = arg.get_env() {
