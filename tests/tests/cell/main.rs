@@ -53,6 +53,7 @@ mod passthrough;
 mod permissions;
 mod placements;
 mod port_deletion;
+mod preset;
 mod properties;
 mod provider_networks;
 mod quota;

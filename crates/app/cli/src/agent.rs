@@ -36,6 +36,7 @@ pub fn run(args: &Agent) -> anyhow::Result<()> {
             boot_id_file: args.boot_id_file.clone(),
             share: args.share.clone(),
             cpu: args.cpu.clone(),
+            fake: args.fake.clone(),
             telemetry: args.telemetry.clone(),
             logs,
         };

@@ -39,7 +39,8 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use daemon::flag_values::{parse_mib_per_second, parse_seconds, parse_switch, parse_timeout};
-use daemon::home::{DriverKind, INSTALLED, StoredAt};
+use daemon::home::{DriverKind, INSTALLED, Preset, StoredAt};
+use daemon::process::fake_options::FakeOptions;
 use daemon::process::options::{CpuOptions, EventOptions, MachineShare, PublicOptions, TelemetryOptions};
 use pki::Role;
 
@@ -263,9 +264,17 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct Dev {
-    /// The cell's home directory.
-    #[arg(long, env = "MAINSTAY_HOME")]
-    pub home: PathBuf,
+    /// The cell's home directory. With --preset, the default is a temporary one.
+    #[arg(long, env = "MAINSTAY_HOME", required_unless_present = "preset")]
+    pub home: Option<PathBuf>,
+    /// Start a cloud for trials and tests, with fake nodes. It needs neither root nor another program.
+    #[arg(long, ignore_case = true)]
+    pub preset: Option<Preset>,
+    /// The password of the preset's users [default: secret].
+    #[arg(long, requires = "preset")]
+    pub password: Option<String>,
+    #[command(flatten)]
+    pub fake: FakeOptions,
     /// The address of the public API.
     #[arg(long)]
     pub listen: Option<SocketAddr>,
@@ -388,6 +397,8 @@ pub struct Agent {
     pub share: MachineShare,
     #[command(flatten)]
     pub cpu: CpuOptions,
+    #[command(flatten)]
+    pub fake: FakeOptions,
     #[command(flatten)]
     pub telemetry: TelemetryOptions,
 }

@@ -3,14 +3,15 @@
 //! All control roles run in this process. Agents run in child processes, which exit with this one (their standard input
 //! closes) and are restarted if they exit earlier. Guests are independent and keep running.
 
+mod preset;
+
+use std::ffi::OsString;
 use std::num::NonZeroU32;
-use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use daemon::home::{DriverKind, Home, HomeOptions};
 use daemon::process::control::{self, Plan};
-use daemon::process::options::TelemetryOptions;
 use daemon::process::{logs, membership, renew};
 use pki::Role;
 use rpc::Target;
@@ -29,21 +30,31 @@ const NODE_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Runs the cell until SIGTERM or SIGINT.
 pub fn run(args: &Dev) -> anyhow::Result<()> {
+    if args.preset.is_some() {
+        // Huge pages would be most of a small cell's memory. The agents inherit this; a failure only costs that memory.
+        let _refused = rustix::thread::disable_transparent_huge_pages(true);
+    }
     let logs = logs::start();
+    // Declared before the runtimes, so that a temporary directory is removed after them.
+    let dir = preset::HomeDir::choose(args.home.as_deref())?;
     let runtime = daemon::process::runtime::start()?;
     let foreground = daemon::process::runtime::start_foreground()?;
     runtime.block_on(async {
-        let world = OsHost::world(tokio::runtime::Handle::current(), &args.home.join("run"));
+        let world = OsHost::world(tokio::runtime::Handle::current(), &dir.path().join("run"));
         let options = HomeOptions {
-            name: None,
-            process_name: None,
             listen: args.listen,
             driver: args.driver,
             nodes: args.nodes,
             store: args.store.clone(),
             resume_guests_after_boot: args.resume_guests_after_boot,
+            ..HomeOptions::default()
         };
-        let home = Home::open_or_create(&world, &args.home, &options)?;
+        let is_new = !dir.path().join("cell.json").exists();
+        let options = preset::complete_options(options, args, is_new)?;
+        let home = Home::open_or_create(&world, dir.path(), &options)?;
+        if home.cell.driver != DriverKind::Fake {
+            args.fake.require_unset()?;
+        }
         home.encrypt_plaintext_keys(&world)?;
         home.check_authority()?;
         warn_about_missing_features(&home);
@@ -84,7 +95,13 @@ pub fn run(args: &Dev) -> anyhow::Result<()> {
                 }
             }
         }
-        ready(running.api.as_deref().unwrap_or_default());
+        let url = running.api.as_deref().unwrap_or_default();
+        if let Some(preset) = home.cell.preset {
+            // Its clients block, while the cell serves them on the runtime's other threads.
+            world::blocking::call(|| preset::populate(&home, preset))?;
+            preset::print_usage(&home, preset, url);
+        }
+        ready(url);
         ended.await?;
         running.stop().await;
         Ok(())
@@ -116,10 +133,10 @@ fn start_agents(world: &World, home: &Home, control: &Target, args: &Dev) {
     };
     for nodes in processes {
         let (home, control, own) = (home.clone(), control.clone(), world.clone());
-        let (boot_id_file, telemetry) = (args.boot_id_file.clone(), args.telemetry.clone());
+        let options = format_agent_options(args);
         world.spawn("agent process", async move {
             loop {
-                match agent_process(&own, &home, &control, &nodes, &boot_id_file, &telemetry).await {
+                match agent_process(&own, &home, &control, &nodes, &options).await {
                     Ok(status) => {
                         tracing::warn!(nodes = nodes.join(","), %status, "an agent process exited; restarting it")
                     }
@@ -133,13 +150,25 @@ fn start_agents(world: &World, home: &Home, control: &Target, args: &Dev) {
     }
 }
 
+/// The options of this command that concern its agents.
+fn format_agent_options(args: &Dev) -> Vec<OsString> {
+    let mut options: Vec<OsString> = vec!["--boot-id-file".into(), args.boot_id_file.clone().into()];
+    if let Some(endpoint) = &args.telemetry.otlp_endpoint {
+        options.extend(["--otlp-endpoint".into(), endpoint.into()]);
+    }
+    if let Some(authority) = &args.telemetry.otlp_ca {
+        options.extend(["--otlp-ca".into(), authority.into()]);
+    }
+    options.extend(args.fake.format_arguments().into_iter().map(OsString::from));
+    options
+}
+
 async fn agent_process(
     world: &World,
     home: &Home,
     control: &Target,
     nodes: &[String],
-    boot_id_file: &Path,
-    telemetry: &TelemetryOptions,
+    options: &[OsString],
 ) -> anyhow::Result<std::process::ExitStatus> {
     let program = this_program::path()?;
     let driver = match home.cell.driver {
@@ -149,19 +178,13 @@ async fn agent_process(
     let mut command = tokio::process::Command::new(program);
     // `mainstay up` of any release recognizes this process by the alias of `--exit-on-stdin-close`.
     command.arg("agent").arg("--home").arg(home.path("")).args(["--driver", driver, "--until-input-ends"]);
-    command.arg("--boot-id-file").arg(boot_id_file);
+    command.args(options);
     if home.cell.resume_guests_after_boot {
         command.arg("--resume-guests-after-boot");
     }
     command.arg("--bootstrap").arg(&control.endpoint);
     // An ephemeral port: this process uses the configured one.
     command.args(["--metrics-listen", "127.0.0.1:0"]);
-    if let Some(endpoint) = &telemetry.otlp_endpoint {
-        command.args(["--otlp-endpoint", endpoint]);
-    }
-    if let Some(authority) = &telemetry.otlp_ca {
-        command.arg("--otlp-ca").arg(authority);
-    }
     command.args(["--nodes-per-machine", &parts(home).to_string()]);
     if home.cell.driver == DriverKind::Qemu {
         command.args(["--machine", &membership::machine()]);

@@ -140,6 +140,7 @@ impl Joiner<'_> {
             store: answer.store.parse().map_err(|error| anyhow!("the cell's store location is invalid: {error}"))?,
             resume_guests_after_boot: false,
             process_name: None,
+            preset: None,
             joined: Some(JoinedIdentity { role: self.plan.role.to_string(), name: self.plan.name.clone() }),
         };
         let grant = JoinGrant {

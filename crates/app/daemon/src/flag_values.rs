@@ -14,6 +14,8 @@ pub enum FlagError {
     DurationRange { min: &'static str, max: &'static str },
     #[error("give a rate from 1 to {} MiB per second", u32::MAX)]
     RateRange,
+    #[error("give a whole percentage from 0 to 100")]
+    Percent,
     #[error("give true or false")]
     Boolean,
 }
@@ -33,6 +35,17 @@ pub fn parse_bundle_timeout(text: &str) -> Result<Duration, FlagError> {
 
 pub fn parse_sample_interval(text: &str) -> Result<Duration, FlagError> {
     check_range(duration::parse_or_seconds(text)?, "0.1s", "5s")
+}
+
+/// At most a part of the time after which a command to a node is sent again.
+pub fn parse_fake_delay(text: &str) -> Result<Duration, FlagError> {
+    check_range(duration::parse_or_seconds(text)?, "0s", "20s")
+}
+
+/// Parses `10` and `10%`.
+pub fn parse_percent(text: &str) -> Result<u8, FlagError> {
+    let number = text.trim().trim_end_matches('%').trim_end();
+    number.parse().ok().filter(|percent| *percent <= 100).ok_or(FlagError::Percent)
 }
 
 pub fn parse_ttl(text: &str) -> Result<Duration, FlagError> {

@@ -27,6 +27,7 @@ mod certificates;
 pub mod clock;
 mod etcd_user;
 mod joined;
+mod preset;
 mod restored;
 mod rotation;
 mod secrets_keys;
@@ -49,6 +50,7 @@ use world::World;
 pub use cell::{Cell, DriverKind};
 pub use etcd_user::EtcdUser;
 pub use joined::{JoinGrant, JoinedIdentity, Keys, QuorumCertificates, key_for};
+pub use preset::{Preset, PresetCloud};
 pub use stored_at::StoredAt;
 
 /// The home of an installed cell, which the package's systemd units use.
@@ -76,6 +78,9 @@ pub struct HomeOptions {
     pub store: Option<StoredAt>,
     pub resume_guests_after_boot: Option<bool>,
     pub process_name: Option<String>,
+    pub preset: Option<Preset>,
+    /// The password of the user `admin`. The default is a random one.
+    pub admin_password: Option<String>,
 }
 
 impl Home {
@@ -119,6 +124,14 @@ impl Home {
                     home.cell.store
                 );
             }
+            if options.preset.is_some_and(|preset| Some(preset) != home.cell.preset) {
+                bail!("the cell in {} was created without this preset, which needs a home of its own", dir.display());
+            }
+            if let Some(password) = &options.admin_password
+                && *password != home.admin_password()?
+            {
+                bail!("the cell in {} was created with another password", dir.display());
+            }
             let before = home.cell.clone();
             home.cell.listen = options.listen.unwrap_or(home.cell.listen);
             home.cell.nodes = options.nodes.unwrap_or(home.cell.nodes);
@@ -143,14 +156,16 @@ impl Home {
             resume_guests_after_boot: options.resume_guests_after_boot.unwrap_or(false),
             joined: None,
             process_name: options.process_name.clone(),
+            preset: options.preset,
         };
         let home = Home { dir, cell };
-        home.initialize(world)?;
+        let password = options.admin_password.clone().unwrap_or_else(|| hex::encode(world.random::<12>()));
+        home.initialize(world, &password)?;
         home.save()?;
         Ok(home)
     }
 
-    fn initialize(&self, world: &World) -> anyhow::Result<()> {
+    fn initialize(&self, world: &World, admin_password: &str) -> anyhow::Result<()> {
         make_dir(&self.dir.join("pki"))?;
         self.prepare()?;
         // A certificate left by a crash was issued by another CA.
@@ -161,7 +176,7 @@ impl Home {
         let authority = Authority::create(world, &self.cell.name)?;
         write_private(&self.dir.join("pki/authority.crt"), authority.certificate_pem.as_bytes())?;
         self.write_encrypted(world, unlock::AUTHORITY, &authority.key_pem)?;
-        write_private(&self.dir.join("admin-password"), hex::encode(world.random::<12>()).as_bytes())?;
+        write_private(&self.dir.join("admin-password"), admin_password.as_bytes())?;
         self.credentials(world, Role::Operator, "admin")?;
         Ok(())
     }
@@ -273,12 +288,20 @@ impl Home {
         let password = self.admin_password()?;
         let cacert = cacert.display();
         let private = if *has_floating_ips { "" } else { "    private: true\n" };
-        let yaml = format!(
-            "clouds:\n  mainstay:\n    auth:\n      auth_url: {public_url}/identity/v3\n      username: admin\n      \
-             password: {password}\n      project_name: admin\n      user_domain_name: Default\n      \
-             project_domain_name: Default\n    region_name: {yaml_region}\n    identity_api_version: 3\n    interface: public\n\
-             {private}    cacert: {cacert}\n"
-        );
+        // A chosen password may be any text. A random one retains its released spelling.
+        let yaml_password =
+            if self.cell.preset.is_some() { serde_json::to_string(&password)? } else { password.clone() };
+        let own = PresetCloud { name: "mainstay", user: "admin", project: "admin", role: "admin" };
+        let of_preset = self.cell.preset.map(Preset::list_clouds).unwrap_or_default();
+        let mut yaml = "clouds:\n".to_owned();
+        for PresetCloud { name, user, project, .. } in std::iter::once(&own).chain(of_preset) {
+            yaml += &format!(
+                "  {name}:\n    auth:\n      auth_url: {public_url}/identity/v3\n      username: {user}\n      \
+                 password: {yaml_password}\n      project_name: {project}\n      user_domain_name: Default\n      \
+                 project_domain_name: Default\n    region_name: {yaml_region}\n    identity_api_version: 3\n    \
+                 interface: public\n{private}    cacert: {cacert}\n"
+            );
+        }
         write_private(&self.dir.join("clouds.yaml"), yaml.as_bytes())?;
         let password = crate::openrc::quote(&password);
         let cacert = crate::openrc::quote(&cacert.to_string());

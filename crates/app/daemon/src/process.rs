@@ -16,6 +16,7 @@ pub mod etcd_store;
 pub mod etcd_users;
 pub mod etcd_voters;
 mod expiry;
+pub mod fake_options;
 mod format;
 pub mod host_power;
 pub mod host_task;

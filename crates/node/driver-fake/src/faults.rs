@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use driver::{DriverError, Failure};
+use driver::{DriverError, Failure, GuestSpec};
 
 /// A kind of driver call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -112,12 +112,22 @@ pub struct Faults {
     pub disk_full: bool,
     /// The nodes whose hypervisor is broken, each with the error of its starts and self-checks.
     pub broken: BTreeMap<String, String>,
+    /// The share of new guests that no node can prepare.
+    pub failing_percent: u8,
+    /// No node can prepare a new guest whose name contains this.
+    pub failing_name: Option<String>,
 }
 
 impl Faults {
     /// Makes the next `count` calls of `call` end with `fault`.
     pub fn fail(&mut self, call: DriverCall, fault: Fault, count: usize) {
         self.next.entry(call).or_default().extend(std::iter::repeat_n(fault, count));
+    }
+
+    /// Whether `guest` is one of those. Its random id decides, so that all nodes and all attempts agree.
+    pub(crate) fn is_failing(&self, guest: &GuestSpec) -> bool {
+        let is_drawn = guest.id.as_uuid().as_u128() % 100 < u128::from(self.failing_percent);
+        is_drawn || self.failing_name.as_ref().is_some_and(|name| guest.name.contains(name))
     }
 
     pub(crate) fn take(&mut self, call: DriverCall) -> Option<Fault> {

@@ -299,6 +299,13 @@ impl FakeMachine {
         }
     }
 
+    pub(crate) fn check_new_guest(&self, guest: &driver::GuestSpec) -> Result<(), DriverError> {
+        if self.inner.lock().faults.is_failing(guest) {
+            return Err(DriverError::Refused(failure!(HypervisorStartFailed, "this fake node was told to fail")));
+        }
+        Ok(())
+    }
+
     /// The time on the machine's monotonic clock.
     pub(crate) fn elapsed(&self) -> std::time::Duration {
         std::time::Duration::from_nanos(self.world.now().as_nanos())

@@ -256,6 +256,9 @@ impl Hypervisor for FakeDriver {
             if let Some(nic) = guest.nics.iter().find(|nic| !self.machine.has_network(&self.node, nic.network)) {
                 return Err(DriverError::Failed(failure!(DataMissing, "network {} is not on this node", nic.network)));
             }
+            if self.observed(guest.id).is_none() && guest.incoming_migration().is_none() {
+                self.machine.check_new_guest(guest)?;
+            }
             for image in guest.opens_image().then_some(&guest.image).into_iter().chain(&guest.rescue) {
                 self.image(image, images).await?;
             }

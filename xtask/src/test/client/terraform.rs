@@ -1,6 +1,8 @@
 //! Terraform, unmodified, with its OpenStack provider: a configuration is applied, changed, imported and destroyed, and each
 //! time a new plan has nothing left to do.
 
+mod trial;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -40,7 +42,9 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     std::fs::write(&image, vec![0; IMAGE_BYTES])?;
     terraform.login.push(("TF_VAR_image_file".to_owned(), image.display().to_string()));
     walk(&terraform).with_context(|| cell.log_end())?;
-    cell.settles_empty()
+    cell.settles_empty()?;
+    println!("the cloud for trials");
+    trial::execute_page(&provider)
 }
 
 fn walk(terraform: &Terraform) -> anyhow::Result<()> {
@@ -63,6 +67,24 @@ fn walk(terraform: &Terraform) -> anyhow::Result<()> {
     terraform.run(&["destroy", "-auto-approve"])
 }
 
+/// Writes the settings for the locally built provider into `dir`, and returns Terraform's environment.
+fn configure(dir: &Path, provider: &Path) -> anyhow::Result<[(String, String); 5]> {
+    let settings = format!(
+        "provider_installation {{\n  dev_overrides {{\n    \"terraform-provider-openstack/openstack\" = \"{}\"\n  }}\n}}\n",
+        provider.display()
+    );
+    std::fs::write(dir.join("settings.tfrc"), settings)?;
+    let variables = [
+        ("TF_CLI_CONFIG_FILE", dir.join("settings.tfrc").display().to_string()),
+        ("TF_IN_AUTOMATION", "1".to_owned()),
+        ("TF_INPUT", "0".to_owned()),
+        ("CHECKPOINT_DISABLE", "1".to_owned()),
+        // The provider keeps a copy of images there.
+        ("HOME", dir.display().to_string()),
+    ];
+    Ok(variables.map(|(name, value)| (name.to_owned(), value)))
+}
+
 /// Terraform with one configuration and one login.
 pub(super) struct Terraform {
     program: PathBuf,
@@ -81,20 +103,7 @@ impl Terraform {
         let dir = cell.dir().join("terraform");
         std::fs::create_dir(&dir)?;
         std::fs::write(dir.join("main.tf"), configuration)?;
-        let settings = format!(
-            "provider_installation {{\n  dev_overrides {{\n    \"terraform-provider-openstack/openstack\" = \"{}\"\n  }}\n}}\n",
-            provider.display()
-        );
-        std::fs::write(dir.join("settings.tfrc"), settings)?;
-        let own = [
-            ("TF_CLI_CONFIG_FILE", dir.join("settings.tfrc").display().to_string()),
-            ("TF_IN_AUTOMATION", "1".to_owned()),
-            ("TF_INPUT", "0".to_owned()),
-            ("CHECKPOINT_DISABLE", "1".to_owned()),
-            // The provider keeps a copy of images there.
-            ("HOME", dir.display().to_string()),
-        ];
-        login.extend(own.map(|(name, value)| (name.to_owned(), value)));
+        login.extend(configure(&dir, provider)?);
         Ok(Terraform { program: programs::terraform()?, dir, login })
     }
 

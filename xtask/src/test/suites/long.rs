@@ -48,7 +48,7 @@ pub(super) const SUITES: &[Suite] = &[
     Suite {
         name: "terraform",
         description: "a configuration applied, changed, imported and destroyed by Terraform",
-        files: &["xtask/src/test/client"],
+        files: &["xtask/src/test/client", "docs/tenant/trial.md"],
         prepare: install_terraform,
         run: client::terraform::suite,
     },
@@ -457,7 +457,7 @@ fn test_guests() -> anyhow::Result<()> {
 }
 
 fn test_installed() -> anyhow::Result<()> {
-    package::current_for_tests()?;
+    package::artefacts::build_test_repositories(&package::current_for_tests()?)?;
     // The upgrade test needs the previous release, and is part of the suite `upgrade`.
     Tests::select(&["installed::"])?
         .except("installed::upgrade::")

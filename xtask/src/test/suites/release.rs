@@ -16,7 +16,7 @@ pub(super) const CHECKS: &[Suite] = &[
     Suite {
         name: "terraform",
         description: "a configuration applied, changed, imported and destroyed by Terraform",
-        files: &["xtask/src/test/client"],
+        files: &["xtask/src/test/client", "docs/tenant/trial.md"],
         prepare: long::install_terraform,
         run: client::terraform::suite,
     },

@@ -25,6 +25,7 @@ const IMAGE_PATCH: &str = "application/openstack-images-v2.1-json-patch";
 #[derive(Debug, Clone, Copy)]
 pub enum Service {
     Compute,
+    Identity,
     Image,
     Network,
 }
@@ -33,15 +34,16 @@ impl Service {
     fn kind(self) -> &'static str {
         match self {
             Service::Compute => "compute",
+            Service::Identity => "identity",
             Service::Image => "image",
             Service::Network => "network",
         }
     }
 
-    /// The version prefix between the catalog endpoint and a resource. Compute's endpoint already includes its version.
+    /// The version prefix between the catalog endpoint and a resource. Some endpoints include their version.
     fn prefix(self) -> &'static str {
         match self {
-            Service::Compute => "",
+            Service::Compute | Service::Identity => "",
             Service::Image => "/v2",
             Service::Network => "/v2.0",
         }

@@ -22,7 +22,12 @@ pub fn check(building: bool) -> anyhow::Result<()> {
     let missing = NEEDED.iter().chain(building).filter(|(program, _)| !is_installed(program));
     let packages: BTreeSet<&str> = missing.map(|(_, package)| *package).collect();
     let packages: Vec<&str> = packages.into_iter().collect();
-    ensure!(packages.is_empty(), "programs are missing here; install them: apt-get install {}", packages.join(" "));
+    ensure!(
+        packages.is_empty(),
+        "programs are missing here; install them: apt-get install {}\nA cloud without real guests needs none: mainstay dev \
+         --preset devstack",
+        packages.join(" ")
+    );
     Ok(())
 }
 

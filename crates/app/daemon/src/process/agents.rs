@@ -28,6 +28,7 @@ use world::{DiskError, World};
 use super::bundle_part::{self, Retention};
 use super::certificates::Certificates;
 use super::clock_comparison::RejoinClient;
+use super::fake_options::FakeOptions;
 use super::logs::Logs;
 use super::membership::{self, JoinOptions, Membership};
 use super::options::{Acceleration, CpuOptions, MachineShare, TelemetryOptions};
@@ -59,6 +60,7 @@ pub struct Plan {
     pub boot_id_file: PathBuf,
     pub share: MachineShare,
     pub cpu: CpuOptions,
+    pub fake: FakeOptions,
     pub telemetry: TelemetryOptions,
     pub logs: Logs,
 }
@@ -143,6 +145,10 @@ pub async fn start(world: &World, plan: &Plan) -> anyhow::Result<RunningAgents> 
         DriverKind::Qemu if names.len() > 1 => bail!("a process runs one qemu node"),
         DriverKind::Qemu => None,
     };
+    match &machine {
+        Some(machine) => machine.faults(|faults| plan.fake.apply(faults)),
+        None => plan.fake.require_unset()?,
+    }
     let metrics = Metrics::default();
     metrics::count_logs(&metrics, world);
     let health = Health::new(world, RELEASE, vec![Role::Agent.to_string()]);

@@ -41,6 +41,10 @@ pub(super) async fn seed(
     identity.bootstrap(&params).await.context("cannot set up identity")?;
     identity.publish_load_balancers(REGION).await.context("cannot complete the catalog")?;
     identity.publish_key_manager(REGION).await.context("cannot complete the catalog")?;
+    if home.cell.preset.is_some() {
+        // It has flavors, networks and an image of its own.
+        return Ok(());
+    }
     servers::bootstrap(&process.view).await.context("cannot set up flavors")?;
     let project = admin_project(identity).await?;
     shared_network(process, networks, &project).await.context("cannot set up the shared network")?;
