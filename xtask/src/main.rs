@@ -3,6 +3,7 @@
 //! Each subcommand is a module; this file only dispatches. `test` never modifies the sources, `fix` does. A developer
 //! can run everything that CI runs with the same commands.
 
+mod advisories;
 mod bench;
 mod bonds;
 mod build;
@@ -160,6 +161,10 @@ enum Verb {
     },
     /// Build a Debian package.
     Package(package::PackageOptions),
+    /// Build what a release publishes: the package, an archive, licences, signed checksums and an apt repository.
+    Artefacts(package::artefacts::ArtefactOptions),
+    /// Check the dependencies against RustSec's advisories, which are downloaded, and lint the workflows.
+    Advisories,
     /// Build the root file system of hosts that boot in namespaces, for tests of packages and units. Takes some minutes
     /// and needs root.
     HostImage {
@@ -258,6 +263,8 @@ fn perform(verb: Verb) -> anyhow::Result<()> {
         Verb::OnDebian { program, args } => on_debian::run(&program, &args),
         Verb::OnHardware { debian_12, program, args } => on_hardware::run(&program, &args, debian_12),
         Verb::Package(wanted) => package::package(&wanted),
+        Verb::Artefacts(options) => package::artefacts::build_artefacts(&options),
+        Verb::Advisories => advisories::check(),
         Verb::GuestImage { out, cloud: true, network } => {
             packages::for_cloud_images()?;
             cloud_image::build(&out.unwrap_or_else(|| network.image()), network)

@@ -18,6 +18,7 @@ mod lan;
 mod monitoring;
 mod recovery;
 mod replicated;
+mod repository;
 mod site;
 mod upgrade;
 mod virtual_ip;
