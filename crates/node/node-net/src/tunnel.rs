@@ -8,6 +8,7 @@
 //! An existing device with the right name is reused, regardless of its implementation (`wireguard-go` serves where the
 //! kernel has none).
 
+mod former_peers;
 mod rotation;
 #[cfg(test)]
 mod tests;
@@ -43,6 +44,7 @@ pub(crate) struct Device {
     /// The configuration that this process last applied.
     applied: Mutex<Option<Arc<Underlay>>>,
     next_key: rotation::NextKey,
+    former_peers: Mutex<former_peers::FormerPeers>,
 }
 
 /// The namespace of the device, unless it is on the host.
@@ -164,6 +166,8 @@ impl Device {
             return Ok(());
         }
         let device = tag.tunnel();
+        let returned = applied.as_ref().map(|before| self.former_peers.lock().update(before, underlay));
+        let returned = returned.unwrap_or_default();
         let transport = |it: &Underlay| (it.own, it.tunnel_port, it.tunnel_mtu, it.peers.is_complete());
         // After a failure the device's state is unknown, so it is read again.
         if let Some(before) = applied.take().filter(|before| transport(before) == transport(underlay))
@@ -172,6 +176,7 @@ impl Device {
                 false
             })
         {
+            rotation::start_handshakes(tag, &returned);
             *applied = Some(Arc::clone(underlay));
             return Ok(());
         }
@@ -203,7 +208,7 @@ impl Device {
             wanted.extend(found.iter().map(|route| route.to));
         }
         rtnetlink::apply(namespace, &devices::direct_routes(&device, Verb::Add, &found, &wanted))?;
-        rotation::start_handshakes(tag, &interrupted);
+        rotation::start_handshakes(tag, &[interrupted, returned].concat());
         *applied = Some(Arc::clone(underlay));
         Ok(())
     }

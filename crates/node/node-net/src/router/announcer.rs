@@ -148,13 +148,14 @@ fn run(scope: &Scope, shared: &Mutex<SharedState>, stop: &Receiver<()>) {
             Err(_) if !continues(stop, Duration::ZERO) => break,
             Err(error) => tracing::warn!(router = scope.router, %error, "cannot announce migrated SNAT connections"),
         }
+        // Only after a round that is later than the 15 seconds in which WireGuard replaces a dead session.
+        if pause == PAUSE_MAX {
+            shared.lock().arrived.clear();
+        }
         if !continues(stop, pause) {
             break;
         }
         pause = PAUSE_MAX.min(pause * 2);
-        if pause == PAUSE_MAX {
-            shared.lock().arrived.clear();
-        }
     }
 }
 

@@ -222,6 +222,27 @@ fn new_key_is_installed_with_the_underlay_that_has_it() {
 }
 
 #[test]
+fn host_renews_the_session_of_a_peer_that_returns() {
+    let hosts = Hosts::new("rp", &["node-2"]);
+    let mut whole = samples::network(239);
+    samples::spec(&mut whole).segment = Some(23_939);
+    let mut states = parts(&whole, &[0, 1], 2);
+    for ((host, state), underlay) in states.iter_mut().enumerate().zip(hosts.encrypt()) {
+        state.remote.underlay = underlay;
+        hosts.ensure(host, state).unwrap();
+    }
+    // No guest runs, so only the agent can start a handshake.
+    let handshakes = || hosts.on(0, |lab| crate::tunnel::list_handshakes(lab.net.tag()).unwrap());
+    let mut alone = states[0].clone();
+    Arc::make_mut(&mut alone.remote.underlay).peers = std::iter::empty().collect();
+    hosts.ensure(0, &alone).unwrap();
+    assert!(handshakes().is_empty());
+
+    hosts.ensure(0, &states[0]).unwrap();
+    await_that("the hosts complete a handshake", || handshakes().into_values().any(|time| time > 0));
+}
+
+#[test]
 fn first_frame_of_any_mtu_crosses_the_tunnel() {
     let hosts = Hosts::new("mu", &["node-2"]);
     assert_full_size_frames_arrive(&hosts, &hosts.encrypt());
