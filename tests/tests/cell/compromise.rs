@@ -48,7 +48,7 @@ fn try_embedded_cell(runtime: &Runtime, world: &World) -> (methods::Callers, tab
     (methods, runtime.block_on(tables::try_embedded(world, &thieves, &control)))
 }
 
-fn try_etcd_cell(runtime: &Runtime, world: &World) -> tables::Access {
+fn try_etcd_cell(runtime: &Runtime, world: &World) -> (methods::Callers, tables::Access) {
     let address = format!("127.0.0.1:{}", free_port());
     let mut hosts = Hosts::create(&["--store", &format!("etcd:https://{address}")]);
     let _etcd = cell_tests::start_etcd(&hosts, &address);
@@ -57,18 +57,20 @@ fn try_etcd_cell(runtime: &Runtime, world: &World) -> tables::Access {
     for thief in &mut thieves {
         runtime.block_on(thief.renew(world, &control_process(&hosts)));
     }
+    let methods = runtime.block_on(methods::try_all(world, &thieves, &[control_process(&hosts)]));
     hosts.kill("first");
-    runtime.block_on(tables::try_etcd(world, &thieves, &hosts.home("first"), &address))
+    (methods, runtime.block_on(tables::try_etcd(world, &thieves, &hosts.home("first"), &address)))
 }
 
 #[test]
 fn stolen_keys_permit_only_the_documented_access() {
     let runtime = Runtime::new().expect("a runtime");
     let world = OsHost::world(runtime.handle().clone(), Path::new("/nonexistent"));
-    let ((methods, embedded), etcd) = std::thread::scope(|scope| {
+    let ((embedded_methods, embedded), (etcd_methods, etcd)) = std::thread::scope(|scope| {
         let etcd = scope.spawn(|| try_etcd_cell(&runtime, &world));
         (try_embedded_cell(&runtime, &world), etcd.join().expect("the cell on etcd was tried"))
     });
+    let methods = methods::merge(embedded_methods, &etcd_methods);
     document::check(&format!("{}\n{}", document::of_methods(&methods), document::of_tables(&embedded, &etcd)));
 }
 

@@ -45,12 +45,23 @@ pub(super) async fn try_all(world: &World, thieves: &[StolenKeys], servers: &[Ta
                     }
                 }
             }
-            assert_eq!(roles.is_empty(), UNREACHABLE.contains(&service.name()), "{path} is reached by {roles:?}");
-            if !roles.is_empty() {
-                callers.entry(service.name().to_owned()).or_default().insert(method.name().to_owned(), roles);
-            }
+            callers.entry(service.name().to_owned()).or_default().insert(method.name().to_owned(), roles);
         }
     }
+    callers
+}
+
+/// The callers in either of two cells, without the services that must have none. Every other method must have one.
+pub(super) fn merge(mut callers: Callers, other: &Callers) -> Callers {
+    for (service, methods) in &mut callers {
+        for (method, roles) in methods {
+            let further = other[service][method].iter().filter(|role| !roles.contains(role));
+            roles.extend(further.copied().collect::<Vec<_>>());
+            let is_unreachable = UNREACHABLE.contains(&service.as_str());
+            assert_eq!(roles.is_empty(), is_unreachable, "{service}/{method} is reached by {roles:?}");
+        }
+    }
+    callers.retain(|service, _| !UNREACHABLE.contains(&service.as_str()));
     callers
 }
 
