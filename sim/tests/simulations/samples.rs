@@ -50,10 +50,14 @@ fn storage_scripts_reach_their_results() {
     let is_storage = |script: &Script| {
         matches!(script, Nfs(_) | Relocation(_) | RootDisk(_) | Schedule(_) | ServerBackup(_) | Streamed(_))
     };
+    let mut failures = Vec::new();
     for script in Script::all().filter(is_storage) {
         let trial = trial::run(script, 1, &[]);
-        assert_eq!((trial.violations, trial.stuck), (Vec::new(), Vec::new()), "{}", script.name());
+        if !trial.violations.is_empty() || !trial.stuck.is_empty() {
+            failures.push(format!("{}: {:?}, stuck: {:?}", script.name(), trial.violations, trial.stuck));
+        }
     }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
 /// The cleanup is the script's last operation. It can finish before its first commit is resent.

@@ -195,12 +195,15 @@ impl ServerBackupCase {
         let copies = disks::all::<VolumeRecord>(cell).iter().filter(|it| it.as_volume().is_none()).count();
         let attached = disks::all::<Attachment>(cell).iter().filter(|it| it.phase == Phase::Attached).count();
         let is_reached = match self {
-            Self::BackUp | Self::Snapshot => is_active(IMAGE) && !is_active(EARLIER) && copies == 2,
+            // A backup makes a local root disk an attachment, and copies it like the two volumes.
+            Self::BackUp => is_active(IMAGE) && !is_active(EARLIER) && copies == 3,
+            Self::Snapshot => is_active(IMAGE) && !is_active(EARLIER) && copies == 2,
             Self::DeleteImage => !is_active(IMAGE) && copies == 0,
-            Self::DeleteServer | Self::DeleteDuringSnapshot => copies == if is_active(IMAGE) { 2 } else { 0 },
+            Self::DeleteServer => copies == if is_active(IMAGE) { 3 } else { 0 },
+            Self::DeleteDuringSnapshot => copies == if is_active(IMAGE) { 2 } else { 0 },
             Self::RollBack => {
                 attached == 2
-                    && disks::count_deleted(cell) == 2
+                    && disks::count_deleted(cell) == 3
                     && disks::all::<Server>(cell)
                         .iter()
                         .any(|it| it.content.image == EARLIER && it.state.kind() == VmState::Active)
@@ -212,7 +215,6 @@ impl ServerBackupCase {
                 let is_running = |it: &Server| it.name == "it" && it.state.kind() == VmState::Active;
                 attached == 3 && disks::count_deleted(cell) == 3 && disks::all::<Server>(cell).iter().any(is_running)
             }
-            // The backup has made the root disk an attachment too.
             Self::AttachBackup => attached == 2,
             Self::RestoreWide => attached == 2 * WIDE_VOLUMES,
             Self::MoveDisks => attached == 1 && disks::all::<Server>(cell).iter().all(|it| it.content.is_in_pool),
