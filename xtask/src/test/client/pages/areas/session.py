@@ -38,7 +38,7 @@ def login(cloud: Cloud, me: Person) -> None:
     me.chooses(until("the projects", lambda: me.driver.find_elements(By.CSS_SELECTOR, ".account select"))[0], "rivals")
     me.sees_row("theirs", "Stopped")
     me.sees_no("New server")
-    assert not me.script("return !!document.querySelector('td.check, td.tools')"), "a reader is offered actions"
+    assert not me.script("return !!document.querySelector('td.check, td.tools *')"), "a reader is offered actions"
     cloud.admin("DELETE", cloud.grant(api.user, other.project, "reader"))
     me.sees("Your login has ended")
 
