@@ -103,7 +103,7 @@ pub fn indexes() -> Vec<Index> {
                 terms: volume::needed_image,
             },
         ),
-        Index::new(images::needed::NEEDED, coordinator::Operation::TABLE, operation::needed_image),
+        Index::of(images::needed::NEEDED, operation::needed_image),
         Index::new(volume::BY_VOLUME_TYPE, VolumeRecord::TABLE, volume::volume_types),
         Index::new(volume::BY_HOST, VolumeRecord::TABLE, volume::hosts),
         Index::new(volume::BY_ORIGINAL, VolumeRecord::TABLE, volume::originals),

@@ -1,12 +1,11 @@
 //! The operations on volumes: their stored names and versions.
 
-use ::bytes::Bytes;
 use coordinator::Operation;
 use dispatch::{AssignedOperation, OperationRequest, Owners, VERSION};
 use node_spec::VolumeId;
 use prost::Message;
 use proto::volume::state::v1::VolumeOperation;
-use store::{Key, Reader, Record};
+use store::{Reader, Terms};
 use telemetry::Cx;
 
 use crate::error::VolumeError;
@@ -70,9 +69,12 @@ pub fn new(
     request.assign(cx, reader, owners).map_err(|error| VolumeError::Busy(error.to_string()))
 }
 
-/// The image of a stored reimage operation, for [`images::needed`].
-pub(crate) fn needed_image(_: &Key, bytes: &Bytes) -> Vec<String> {
-    let reimage = Operation::decode(bytes).ok().filter(|operation| operation.kind == VOLUME_REIMAGE);
-    let input = reimage.and_then(|operation| VolumeOperation::decode(operation.input).ok());
-    input.and_then(|input| uuid(&input.image).ok()).map(|image| image.to_string()).into_iter().collect()
+/// The image of a reimage operation, for [`images::needed`].
+pub(crate) fn needed_image(operation: &Operation, terms: &mut Terms) {
+    if operation.kind == VOLUME_REIMAGE
+        && let Ok(input) = VolumeOperation::decode(operation.input.clone())
+        && let Ok(image) = uuid(&input.image)
+    {
+        terms.add(image);
+    }
 }
