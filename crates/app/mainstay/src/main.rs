@@ -1,12 +1,11 @@
 //! `mainstay`: a cloud in one binary. It sets the process up, and runs the crate `cli`.
 
+mod heap;
+
 use std::process::ExitCode;
 
-/// A cell allocates for each request and frees on other threads, which mimalloc handles better than the C library.
-#[global_allocator]
-static HEAP: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
+    heap::configure();
     raise_file_limit();
     cli::run()
 }
