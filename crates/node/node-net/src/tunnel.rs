@@ -166,8 +166,7 @@ impl Device {
             return Ok(());
         }
         let device = tag.tunnel();
-        let returned = applied.as_ref().map(|before| self.former_peers.lock().update(before, underlay));
-        let returned = returned.unwrap_or_default();
+        self.former_peers.lock().update(underlay);
         let transport = |it: &Underlay| (it.own, it.tunnel_port, it.tunnel_mtu, it.peers.is_complete());
         // After a failure the device's state is unknown, so it is read again.
         if let Some(before) = applied.take().filter(|before| transport(before) == transport(underlay))
@@ -176,7 +175,7 @@ impl Device {
                 false
             })
         {
-            rotation::start_handshakes(tag, &returned);
+            rotation::start_handshakes(tag, &self.former_peers.lock().take_returned());
             *applied = Some(Arc::clone(underlay));
             return Ok(());
         }
@@ -208,6 +207,7 @@ impl Device {
             wanted.extend(found.iter().map(|route| route.to));
         }
         rtnetlink::apply(namespace, &devices::direct_routes(&device, Verb::Add, &found, &wanted))?;
+        let returned = self.former_peers.lock().take_returned();
         rotation::start_handshakes(tag, &[interrupted, returned].concat());
         *applied = Some(Arc::clone(underlay));
         Ok(())

@@ -5,29 +5,43 @@
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use driver::Underlay;
 
 /// A session lasts three minutes, so only the latest peers matter.
 const FORMER_PEERS_MAX: usize = 1024;
 
-/// Their addresses inside the tunnel, the oldest first.
+/// Peers by their addresses inside the tunnel.
 #[derive(Default)]
-pub(super) struct FormerPeers(VecDeque<IpAddr>);
+pub(super) struct FormerPeers {
+    /// The latest configuration, even if applying it has failed.
+    wanted: Option<Arc<Underlay>>,
+    /// The oldest first.
+    dropped: VecDeque<IpAddr>,
+    /// They wait here until the device has them, which may take several attempts.
+    returned: Vec<IpAddr>,
+}
 
 impl FormerPeers {
-    /// Records the peers that `now` drops, and returns the former ones that it adds again.
-    pub(super) fn update(&mut self, before: &Underlay, now: &Underlay) -> Vec<IpAddr> {
-        let mut returned = Vec::new();
+    /// Records the peers that `now` drops, and the former ones that it adds again.
+    pub(super) fn update(&mut self, now: &Arc<Underlay>) {
+        let Some(before) = self.wanted.replace(Arc::clone(now)) else { return };
         for difference in now.peers.differences(&before.peers) {
             if let Some(peer) = difference.now {
-                let position = self.0.iter().position(|former| *former == peer.vxlan_endpoint.ip());
-                returned.extend(position.and_then(|position| self.0.remove(position)));
+                let position = self.dropped.iter().position(|former| *former == peer.vxlan_endpoint.ip());
+                self.returned.extend(position.and_then(|position| self.dropped.remove(position)));
             } else if let Some(peer) = difference.before {
-                self.0.push_back(peer.vxlan_endpoint.ip());
+                let address = peer.vxlan_endpoint.ip();
+                self.returned.retain(|returned| *returned != address);
+                self.dropped.push_back(address);
             }
         }
-        self.0.drain(..self.0.len().saturating_sub(FORMER_PEERS_MAX));
-        returned
+        self.dropped.drain(..self.dropped.len().saturating_sub(FORMER_PEERS_MAX));
+    }
+
+    /// The peers that have returned since the last call.
+    pub(super) fn take_returned(&mut self) -> Vec<IpAddr> {
+        std::mem::take(&mut self.returned)
     }
 }
