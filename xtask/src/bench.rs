@@ -71,10 +71,10 @@ fn generate_page(args: &[OsString]) -> anyhow::Result<()> {
     crate::packages::for_volume_benchmarks()?;
     guest_image::build(&paths::guest_image(), &mut |line| eprintln!("{line}"))?;
     let previous = revision::binary(&revision::resolve(crate::upgrade::PREVIOUS_RELEASE)?, true)?;
-    // Built separately, so that the features of the load generator's dependencies do not reach the binary.
-    for mut build in [revision::build_mainstay(true), cargo(["build", "--release", "--package", "bench"])] {
-        run::check(build.env("MAINSTAY_COMMIT", &commit[..8]))?;
-    }
+    // One build, because a second one would compile most crates again. The load generator's features only add code that
+    // the binary never calls.
+    let mut build = revision::build_mainstay(true);
+    run::check(build.args(["--package", "bench", "--bin", "bench"]).env("MAINSTAY_COMMIT", &commit[..8]))?;
     let mut command = run::command(paths::target().join("release/bench"));
     command.arg("--page").arg(paths::root()).arg("--dir").arg(paths::target().join("bench"));
     command.arg("--binary").arg(paths::target().join("release/mainstay")).arg("--against-binary").arg(previous);
