@@ -8,6 +8,15 @@ use anyhow::Context;
 
 use crate::{cache, packages, paths, run};
 
+/// The scripts of the suites, each in its directory, and the modules that they share.
+pub(crate) const SUITE_SCRIPTS: &str = "xtask/src/test/client";
+
+/// Adds a suite's script, such as `heat/walk.py`, to a command that ends with the interpreter.
+pub(crate) fn add_script<'a>(command: &'a mut Command, script: &str) -> &'a mut Command {
+    let dir = paths::root().join(SUITE_SCRIPTS);
+    command.env("PYTHONPATH", &dir).env("PYTHONDONTWRITEBYTECODE", "1").arg("-u").arg(dir.join(script))
+}
+
 /// Creates the environment of the pins file `xtask/pins/NAME.txt` if necessary, and returns its `bin` directory.
 pub(crate) fn environment(name: &str) -> anyhow::Result<PathBuf> {
     let pins_file = paths::root().join("xtask/pins").join(format!("{name}.txt"));

@@ -17,8 +17,6 @@ use crate::{cache, packages, paths, python, run};
 const WEB: &str = "crates/openstack/api-console/web";
 /// The output of its build, which the binary embeds.
 const ASSETS: &str = "crates/openstack/api-console/assets";
-/// The Python modules that several suites import.
-const SHARED_MODULES: &str = "xtask/src/test/client";
 const PYTHON_SETTINGS: &str = "pyproject.toml";
 const TYPESCRIPT: &[&str] = &["ts", "tsx", "mts", "cts"];
 const JAVASCRIPT: &[&str] = &["js", "jsx", "mjs", "cjs"];
@@ -38,7 +36,7 @@ pub(crate) fn check_python() -> anyhow::Result<()> {
     }
     for (dir, modules) in programs {
         let mut mypy = run::command(tools.join("mypy"));
-        mypy.env("MYPYPATH", std::env::join_paths([dir, Path::new(SHARED_MODULES)])?);
+        mypy.env("MYPYPATH", std::env::join_paths([dir, Path::new(python::SUITE_SCRIPTS)])?);
         mypy.env("MYPY_CACHE_DIR", paths::target().join("tools/mypy-cache"));
         mypy.args(["--config-file", PYTHON_SETTINGS, "--no-error-summary"]).args(modules);
         ensure!(mypy.status()?.success(), "mypy has found problems in {}", dir.display());

@@ -6,7 +6,6 @@
 //!
 //! Nothing here modifies the sources.
 
-mod acme;
 mod changed;
 mod client;
 mod count;

@@ -10,6 +10,7 @@
 //! [`consoles`], [`schemas`], [`heat`], [`tempest`], [`sso`]. In [`flood`], Terraform and the client work on an overloaded
 //! cell.
 
+pub(super) mod acme;
 pub(super) mod ansible;
 mod balancer;
 mod cell;

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any, ClassVar
 
 from processes import ENVIRONMENT, Variables, attempt, find_free_port, run, serve, wait_for
-from web import Certificates, Response, request
+from web import Certificates, Response, build_login, request
 
 REPOSITORY = Path(__file__).resolve().parents[4]
 
@@ -29,8 +29,7 @@ class Cell:
 
     def read_openrc(self) -> dict[str, str]:
         """The variables with which clients log in as `admin`."""
-        words = shlex.split((self.home / "openrc").read_text())
-        return dict(word.split("=", 1) for word in words if word != "export")
+        return read_openrc(self.home)
 
     def mainstay(self, *words: str | Path, stdin: str = "") -> str:
         """Runs an operator command on the control host."""
@@ -40,12 +39,16 @@ class Cell:
         return request(method, self.url + path, self.ca, body=body, headers={"X-Auth-Token": token} if token else {})
 
     def log_in(self, user: str, password: str, domain: str = "Default", scope: object = None) -> Response:
-        proof = {"user": {"name": user, "password": password, "domain": {"name": domain}}}
-        auth = {"identity": {"methods": ["password"], "password": proof}, **({"scope": scope} if scope else {})}
+        auth = build_login(user, password, domain=domain) | ({"scope": scope} if scope else {})
         return self.call("POST", "/identity/v3/auth/tokens", body={"auth": auth})
 
     def fetch_admin_token(self) -> str:
         return token_of(self.log_in("admin", self.read_openrc()["OS_PASSWORD"]))
+
+
+def read_openrc(home: Path) -> dict[str, str]:
+    words = shlex.split((home / "openrc").read_text())
+    return dict(word.split("=", 1) for word in words if word != "export")
 
 
 def token_of(login: Response) -> str:

@@ -9,7 +9,7 @@ from typing import TypeVar
 from selenium import webdriver
 from selenium.common.exceptions import StaleElementReferenceException
 
-import waiting
+from processes import wait_for
 
 Found = TypeVar("Found")
 
@@ -37,7 +37,7 @@ def start(downloads: Path, flags: Iterable[str] = ()) -> webdriver.Chrome:
 
 def until(description: str, found: Callable[[], Found | None], seconds: float = AT_ONCE) -> Found:
     """Waits for something to be found on a page that may be changing."""
-    return waiting.until(description, found, seconds, ignored=[StaleElementReferenceException])
+    return wait_for(description, found, seconds, ignored=(StaleElementReferenceException,))
 
 
 def program(name: str) -> str:

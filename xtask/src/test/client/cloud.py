@@ -1,16 +1,15 @@
 """A running cell, accessed through the admin API and operator commands."""
 
-import http.client
 import json
 import re
-import ssl
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from waiting import until
+from processes import wait_for
+from web import Connection, build_login
 
 Json = Any
 PASSWORD = "Correct horse 1"
@@ -22,32 +21,17 @@ class Api:
 
     def __init__(self, cloud: "Cloud", user: str, password: str, project: str) -> None:
         self.cloud, self.name, self.token = cloud, user, ""
-        self.connection = cloud.connection()
-        domain = {"id": "default"}
-        proof = {"methods": ["password"], "password": {"user": {"name": user, "domain": domain, "password": password}}}
-        auth = {"identity": proof, "scope": {"project": {"name": project, "domain": domain}}}
-        token = self("POST", "/identity/v3/auth/tokens", {"auth": auth})["token"]
+        self.connection = Connection(cloud.url, cloud.ca)
+        token = self("POST", "/identity/v3/auth/tokens", {"auth": build_login(user, password, project)})["token"]
         self.user, self.project = token["user"]["id"], token["project"]["id"]
 
     def __call__(self, method: str, path: str, body: Json = None) -> Json:
         version = "volume 3.60" if path.startswith("/volume") else "compute 2.96"
-        headers = {"X-Auth-Token": self.token, "Content-Type": "application/json", "OpenStack-API-Version": version}
-        if method == "PATCH" and path.startswith("/image"):
-            headers["Content-Type"] = "application/openstack-images-v2.1-json-patch"
-        for is_last in (False, True):
-            try:
-                self.connection.request(method, path, None if body is None else json.dumps(body), headers)
-                answer = self.connection.getresponse()
-                break
-            except OSError:
-                # One that was idle for long has been closed.
-                self.connection.close()
-                if is_last:
-                    raise
-        text = answer.read()
-        assert answer.status < 300, f"{method} {path}: {answer.status} {text!r}"
-        self.token = self.token or answer.getheader("X-Subject-Token", "")
-        return json.loads(text) if text else None
+        headers = {"X-Auth-Token": self.token, "OpenStack-API-Version": version}
+        response = self.connection.send(method, path, body, headers)
+        assert response.status < 300, f"{method} {path}: {response.status} {response.text}"
+        self.token = self.token or response.headers.get("X-Subject-Token", "")
+        return response.json()
 
     def create(self, path: str, **attributes: Json) -> str:
         """Posts to a collection such as `/network/v2.0/routers`, and returns the new id."""
@@ -71,19 +55,20 @@ class Api:
 
     def has_status(self, path: str, status: str, attribute: str = "status") -> None:
         """Waits for the resource at `path`."""
-        until(f"{path} to be {status}", lambda: next(iter(self("GET", path).values()))[attribute] == status, 60)
+        wait_for(f"{path} to be {status}", lambda: next(iter(self("GET", path).values()))[attribute] == status, 60)
 
     def reaches(self, server: str, status: str) -> None:
         def is_so() -> bool:
             shown = self.shown(server)
             return bool(shown["status"] == status and not shown["OS-EXT-STS:task_state"])
 
-        until(f"the status {status}", is_so, 60)
+        wait_for(f"the status {status}", is_so, 60)
 
 
 class Cloud:
     def __init__(self, binary: str, home: Path) -> None:
         self.binary, self.home = binary, home
+        self.ca = home / "pki/authority.crt"
         clouds = (home / "clouds.yaml").read_text()
         found = re.search(r"auth_url: (https://\S+:(\d+))/identity.*password: (\S+)", clouds, re.DOTALL)
         assert found, clouds
@@ -98,10 +83,6 @@ class Cloud:
         self.operator("config", "set", "network.encryption", "off")
         yield
         self.operator("config", "unset", "network.encryption")
-
-    def connection(self) -> http.client.HTTPSConnection:
-        trust = ssl.create_default_context(cafile=self.home / "pki/authority.crt")
-        return http.client.HTTPSConnection("127.0.0.1", self.port, context=trust, timeout=120)
 
     def operator(self, *words: str) -> Json:
         done = subprocess.run(

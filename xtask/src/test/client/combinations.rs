@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::cell;
 use crate::test::suites::read_seed;
-use crate::{isolation, paths, run};
+use crate::{isolation, paths, python, run};
 
 /// The suite. `MAINSTAY_PARTS` has further options of its `main.py`.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
@@ -23,9 +23,8 @@ fn walk(driver: &str, steps: u32) -> anyhow::Result<()> {
     if findings.exists() {
         std::fs::remove_dir_all(&findings)?;
     }
-    let scripts = paths::root().join("xtask/src/test/client");
     let mut suite = isolation::in_pid_namespace(Path::new("unshare"));
-    suite.env("PYTHONPATH", &scripts).args(["--net", "python3", "-uB"]).arg(scripts.join("combinations/main.py"));
+    python::add_script(suite.args(["--net", "python3"]), "combinations/main.py");
     suite.arg(cell::binary()).arg(findings);
     suite.args([format!("--driver={driver}"), format!("--steps={steps}"), format!("--seed={}", read_seed()?)]);
     // Fake walks mostly wait, while the guests of two cells would starve each other on a small machine.

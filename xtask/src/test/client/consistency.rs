@@ -7,9 +7,8 @@ use std::path::{Path, PathBuf};
 use super::cell;
 use crate::run::prepend_path;
 use crate::test::suites::read_seed;
-use crate::{isolation, packages, paths, programs, run};
+use crate::{isolation, packages, paths, programs, python, run};
 
-const SCRIPTS: &str = "xtask/src/test/client";
 /// The faults of the long suite, for each release of etcd.
 const FAULTS: u32 = 100;
 
@@ -33,7 +32,7 @@ pub(in crate::test) fn run_sample() -> anyhow::Result<()> {
 
 /// Tests the checker with bad histories. It starts no cell.
 pub(in crate::test) fn test_checker() -> anyhow::Result<()> {
-    run::check(run::command("python3").arg("-B").arg(paths::root().join(SCRIPTS).join("consistency/test_checker.py")))
+    run::check(python::add_script(&mut run::command("python3"), "consistency/test_checker.py"))
 }
 
 fn inject_faults(name: &str, etcd_dir: Option<PathBuf>, count: Option<u32>) -> anyhow::Result<()> {
@@ -41,12 +40,11 @@ fn inject_faults(name: &str, etcd_dir: Option<PathBuf>, count: Option<u32>) -> a
     if findings.exists() {
         std::fs::remove_dir_all(&findings)?;
     }
-    let scripts = paths::root().join(SCRIPTS);
     let mut suite = isolation::in_pid_namespace(Path::new("unshare"));
     if let Some(dir) = etcd_dir {
         prepend_path(&mut suite, dir)?;
     }
-    suite.env("PYTHONPATH", &scripts).args(["--net", "python3", "-uB"]).arg(scripts.join("consistency/main.py"));
+    python::add_script(suite.args(["--net", "python3"]), "consistency/main.py");
     suite.arg(cell::binary()).arg(findings).arg(format!("--seed={}", read_seed()?));
     suite.args(count.map(|count| format!("--faults={count}")));
     if let Ok(selection) = std::env::var("MAINSTAY_PARTS") {

@@ -35,9 +35,7 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let mut address = |kind: &str| super::output::text(&os.json(&format!("console url show --{kind} talks"))?, "/url");
     let (screen, serial) = (address("novnc")?, address("serial")?);
     let mut talk = run::command(browser.join("python"));
-    let scripts = paths::root().join("xtask/src/test/client");
-    talk.env("PYTHONPATH", &scripts).env("PYTHONDONTWRITEBYTECODE", "1");
-    talk.arg(scripts.join("consoles/talk.py")).args([&screen, &serial]).arg(&screenshots);
+    python::add_script(&mut talk, "consoles/talk.py").args([&screen, &serial]).arg(&screenshots);
     run::check(&mut talk)
         .with_context(|| format!("screenshots are in {}", screenshots.display()))
         .with_context(|| cell.log_end())?;

@@ -21,8 +21,7 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let mut walk = openstack::command(programs.join("python"), &[]);
     // For some of Heat's clients these would override the CA in its configuration.
     walk.env_remove("REQUESTS_CA_BUNDLE").env_remove("CURL_CA_BUNDLE");
-    walk.arg("-B").arg(paths::root().join("xtask/src/test/client/heat/walk.py"));
-    walk.env("PYTHONPATH", paths::root().join("xtask/src/test/client"));
+    python::add_script(&mut walk, "heat/walk.py");
     walk.arg(cell::binary()).arg(cell.home()).arg(&dir).arg(harness::free_port().to_string());
     run::check(&mut walk)
         .with_context(|| format!("Heat's log is in {}", dir.display()))

@@ -4,7 +4,7 @@
 //! `original/compare.py` explains how to run more of it by hand.
 
 use crate::test::client::cell::Cell;
-use crate::{paths, python, run};
+use crate::{python, run};
 
 /// The seeds of the request sequences.
 const SEEDS: [&str; 2] = ["1", "6"];
@@ -12,6 +12,6 @@ const SEEDS: [&str; 2] = ["1", "6"];
 pub(super) fn walk() -> anyhow::Result<()> {
     let python = python::environment("placement")?.join("python");
     let cell = Cell::with_fake_nodes(0)?;
-    let script = paths::root().join("xtask/src/test/client/original/compare.py");
-    run::check(run::command(python).arg("-B").arg(script).arg(cell.home().join("clouds.yaml")).args(SEEDS))
+    let mut compare = run::command(python);
+    run::check(python::add_script(&mut compare, "original/compare.py").arg(cell.home().join("clouds.yaml")).args(SEEDS))
 }

@@ -9,7 +9,6 @@ use super::cell::{self, Cell};
 use crate::test::suites::selection::Tests;
 use crate::{package, packages, paths, python, run};
 
-const SCRIPTS: &str = "xtask/src/test/client";
 /// The selection that runs only `real_guest.py`.
 const REAL_GUEST: &str = "real-guest";
 /// The selection that runs only `new_cluster.py`.
@@ -38,10 +37,8 @@ fn run_parts(selection: &str) -> anyhow::Result<()> {
     crate::scripts::install_node_modules()?;
     std::fs::create_dir_all(&screenshots)?;
     let (client, browser) = (python::environment("openstack")?, python::environment("browser")?);
-    let scripts = paths::root().join(SCRIPTS);
     let prepare = |command: &mut Command, script: &str| {
-        command.env("PYTHONPATH", &scripts).env("PYTHONDONTWRITEBYTECODE", "1");
-        command.arg(scripts.join("pages").join(script)).arg(cell::binary());
+        python::add_script(command, &format!("pages/{script}")).arg(cell::binary());
     };
     println!("screenshots go to {}", screenshots.display());
     if selection.is_empty() || selection == REAL_GUEST {

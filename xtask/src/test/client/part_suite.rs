@@ -35,14 +35,13 @@ impl PartSuite {
         if findings.exists() {
             std::fs::remove_dir_all(findings)?;
         }
-        let scripts = paths::root().join("xtask/src/test/client");
         let mut parts = isolation::in_pid_namespace(Path::new("unshare"));
         // Clients would send their requests for localhost to the caller's proxy.
         parts.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-        parts.env("HOME", findings).env("PYTHONPATH", &scripts).env("OVERLAYS", self.overlays.join(" "));
+        parts.env("HOME", findings).env("OVERLAYS", self.overlays.join(" "));
         parts.args(["--net", "sh", "-ec", MOUNT_SCRIPT, "sh"]);
-        parts.arg(python::environment(self.pins)?.join("python")).arg("-uB");
-        parts.arg(scripts.join(self.name).join("main.py"));
+        parts.arg(python::environment(self.pins)?.join("python"));
+        python::add_script(&mut parts, &format!("{}/main.py", self.name));
         parts.arg(cell::binary()).arg(paths::target().join("tools")).arg(findings);
         run::check(parts.args(selection.replace(',', " ").split_whitespace()))
     }

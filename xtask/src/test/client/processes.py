@@ -48,18 +48,26 @@ def serve(log: Path, *words: str | Path, env: Variables | None = None) -> Iterat
             process.wait()
 
 
-def wait_for(description: str, probe: Callable[[], Found | None], seconds: float = 90) -> Found:
-    """Waits for a true result. A network error counts as none."""
+def wait_for(
+    description: str,
+    probe: Callable[[], Found | None],
+    seconds: float = 90,
+    ignored: tuple[type[Exception], ...] = (OSError,),
+) -> Found:
+    """Waits for a true result. An `ignored` error, by default one of the network, counts as none."""
     deadline = time.monotonic() + seconds
-    last: Found | OSError | None = None
-    while time.monotonic() < deadline:
+    pause = 0.01
+    while True:
         try:
-            if last := probe():
-                return last
-        except OSError as error:
-            last = error
-        time.sleep(0.3)
-    raise TimeoutError(f"timed out waiting for {description}; last result: {last!r}")
+            if found := probe():
+                return found
+            last = repr(found)
+        except ignored as error:
+            last = repr(error)
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"timed out waiting for {description}; last result: {last}")
+        time.sleep(pause)
+        pause = min(pause * 1.5, 0.3)
 
 
 def wait_for_port(port: int) -> None:

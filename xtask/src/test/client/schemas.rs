@@ -13,7 +13,6 @@ use crate::{paths, python, run};
 /// The suite. Each API gets its own cell and process, because Nova and Cinder cannot be imported together.
 pub(in crate::test) fn suite() -> anyhow::Result<()> {
     let python = python::environment("schemas")?.join("python");
-    let script = paths::root().join("xtask/src/test/client/schemas/check.py");
     let mut failed = Vec::new();
     for name in ["properties", "network"] {
         if let Err(error) = run_script(&python, name) {
@@ -24,7 +23,7 @@ pub(in crate::test) fn suite() -> anyhow::Result<()> {
         let cell = Cell::with_fake_nodes(3)?;
         cell.operator(&["config", "set", "network.physnets", "schemas:br-schemas"])?;
         let mut check = run::command(&python);
-        check.arg("-B").arg(&script).arg(binary()).arg(cell.home()).arg(service);
+        python::add_script(&mut check, "schemas/check.py").arg(binary()).arg(cell.home()).arg(service);
         if let Err(error) = run::check(&mut check) {
             failed.push(format!("{service}: {error:#}\n{}", cell.log_end()));
         }
@@ -43,7 +42,8 @@ pub(in crate::test) fn check_permissions() -> anyhow::Result<()> {
         let cell = Cell::with_fake_nodes(3)?;
         cell.operator(&["config", "set", "network.physnets", "schemas:br-schemas"])?;
         let mut check = run::command(&python);
-        check.env("PYTHONPATH", paths::root().join("xtask/src/test/client/schemas"));
+        let shared = paths::root().join(python::SUITE_SCRIPTS);
+        check.env("PYTHONPATH", std::env::join_paths([shared.join("schemas"), shared])?);
         check.args(["-B", "-W", "ignore", "-m", "permissions"]).arg(binary()).arg(cell.home()).arg(service);
         if let Err(error) = run::check(&mut check) {
             failed.push(format!("{service}: {error:#}"));
@@ -56,6 +56,7 @@ pub(in crate::test) fn check_permissions() -> anyhow::Result<()> {
 fn run_script(python: &Path, name: &str) -> anyhow::Result<()> {
     let cell = Cell::with_fake_nodes(1)?;
     cell.operator(&["config", "set", "network.physnets", "schemas:br-schemas"])?;
-    let script = paths::root().join(format!("xtask/src/test/client/schemas/{name}.py"));
-    run::check(run::command(python).args(["-B", "-W", "ignore"]).arg(script).arg(binary()).arg(cell.home()))
+    let mut script = run::command(python);
+    python::add_script(script.args(["-W", "ignore"]), &format!("schemas/{name}.py"));
+    run::check(script.arg(binary()).arg(cell.home()))
 }

@@ -5,7 +5,7 @@ from typing import Any
 
 from cell_lab import token_of
 from processes import Variables, wait_for
-from web import Response, request
+from web import Response, build_login, request
 
 VERSIONS = {"compute": "compute 2.87", "volumev3": "volume 3.60"}
 
@@ -16,10 +16,9 @@ def log_in(openrc: Variables) -> Response:
         proof = {"id": openrc["OS_APPLICATION_CREDENTIAL_ID"], "secret": openrc["OS_APPLICATION_CREDENTIAL_SECRET"]}
         auth = {"identity": {"methods": ["application_credential"], "application_credential": proof}}
     else:
-        domain = {"name": openrc["OS_USER_DOMAIN_NAME"]}
-        user = {"name": openrc["OS_USERNAME"], "password": openrc["OS_PASSWORD"], "domain": domain}
-        scope = {"project": {"name": openrc["OS_PROJECT_NAME"], "domain": {"name": openrc["OS_PROJECT_DOMAIN_NAME"]}}}
-        auth = {"identity": {"methods": ["password"], "password": {"user": user}}, "scope": scope}
+        auth = build_login(openrc["OS_USERNAME"], openrc["OS_PASSWORD"], domain=openrc["OS_USER_DOMAIN_NAME"])
+        project = {"name": openrc["OS_PROJECT_NAME"], "domain": {"name": openrc["OS_PROJECT_DOMAIN_NAME"]}}
+        auth["scope"] = {"project": project}
     return request("POST", openrc["OS_AUTH_URL"] + "/auth/tokens", Path(openrc["OS_CACERT"]), body={"auth": auth})
 
 

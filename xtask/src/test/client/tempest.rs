@@ -16,7 +16,7 @@ pub(in crate::test) fn run_group(group: &str) -> anyhow::Result<()> {
     }
     check.env("MAINSTAY_TINY", paths::guest_image());
     check.args(["--net", "--mount-proc", "--pid", "--fork", "--kill-child"]);
-    check.arg(python).arg("-B").arg(dir.join("check.py"));
+    python::add_script(check.arg(python), "tempest/check.py");
     check.arg(cell::binary()).arg(paths::target().join("tempest").join(group)).arg(group);
     run::check(&mut check)
 }

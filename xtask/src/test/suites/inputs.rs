@@ -19,7 +19,6 @@ const LISTED_BY_SUITES: &[&str] = &[
     "tests/tests/",
     "xtask/src/integrity",
     "xtask/src/outages",
-    "xtask/src/test/acme",
     "xtask/src/test/client",
     "xtask/src/tidy",
 ];

@@ -3,7 +3,7 @@
 use super::selection::Tests;
 use super::{Suite, read_seed};
 use crate::run::prepend_path;
-use crate::test::{self, TestOptions, acme, client, count, doctests};
+use crate::test::{self, TestOptions, client, count, doctests};
 use crate::{
     cloud_image, host_image, integrity, outages, package, packages, programs, python, qemu, run, sim, upgrade,
 };
@@ -146,9 +146,9 @@ pub(super) const SUITES: &[Suite] = &[
     Suite {
         name: "acme",
         description: "the API with a certificate that an ACME client gets and renews",
-        files: &["xtask/src/test/acme"],
+        files: &["xtask/src/test/client"],
         prepare: packages::for_acme,
-        run: acme::suite,
+        run: client::acme::suite,
     },
     Suite {
         name: "patience",

@@ -1,16 +1,13 @@
 """A cell with its users. A failed assertion anywhere in this suite is a finding."""
 
-import http.client
 import json
-import ssl
-import time
 from collections.abc import Callable
 from typing import Any
 
 from cell_lab import Cell, token_of
 from hosts import Host
-from processes import attempt
-from web import Response
+from processes import attempt, wait_for
+from web import Connection, Response, build_login
 
 Json = Any
 COMPUTE = "/compute/v2.1"
@@ -29,12 +26,10 @@ class RefusedError(Exception):
 
 
 def await_true(description: str, probe: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 180
-    pause = 0.01
-    while not probe():
-        assert time.monotonic() < deadline, f"timed out: {description}"
-        time.sleep(pause)
-        pause = min(pause * 1.5, 0.3)
+    try:
+        wait_for(description, probe, 180, ignored=())
+    except TimeoutError as error:
+        raise AssertionError(str(error)) from error
 
 
 class User:
@@ -45,27 +40,12 @@ class User:
         self.name = name
         self.project: str = login.json()["token"]["project"]["id"]
         self.headers = {"X-Auth-Token": token_of(login)}
-        context = ssl.create_default_context(cafile=cell.ca)
-        self.connection = http.client.HTTPSConnection(cell.url.removeprefix("https://"), context=context, timeout=240)
-        self.last_used = 0.0
+        self.connection = Connection(cell.url, cell.ca)
 
     def send(self, method: str, path: str, body: Json = None) -> Response:
-        is_data = isinstance(body, bytes)
-        headers = self.headers | {
-            "Content-Type": "application/octet-stream" if is_data else "application/json",
-            "OpenStack-API-Version": "volume 3.68" if path.startswith(VOLUME) else "compute 2.96",
-        }
-        # The cell closes idle connections.
-        if time.monotonic() - self.last_used > 5:
-            self.connection.close()
-        self.connection.request(method, path, body if is_data or body is None else json.dumps(body), headers)
-        received = self.connection.getresponse()
-        response = Response(received.status, received.headers, received.read().decode())
-        self.last_used = time.monotonic()
+        version = "volume 3.68" if path.startswith(VOLUME) else "compute 2.96"
+        response = self.connection.send(method, path, body, self.headers | {"OpenStack-API-Version": version})
         assert response.status < 500, f"server error: {method} {path}: {response.status} {response.text}"
-        if response.status == 429:
-            time.sleep(1)
-            return self.send(method, path, body)
         return response
 
     def call(self, method: str, path: str, body: Json = None) -> Json:
@@ -91,10 +71,7 @@ class Lab:
         # The console's routes answer faster than a new process of the command line.
         self.console = User(cell, "admin", password)
         self.console.headers = {"x-mainstay-console": "1"}
-        proof = {"user": {"name": "admin", "password": password, "domain": {"id": "default"}}}
-        session = self.console.send(
-            "POST", "/console/session", {"identity": {"methods": ["password"], "password": proof}}
-        )
+        session = self.console.send("POST", "/console/session", build_login("admin", password))
         self.console.headers["Cookie"] = session.headers["set-cookie"].split(";")[0]
 
         services = f"{COMPUTE}/os-services?binary=nova-compute"

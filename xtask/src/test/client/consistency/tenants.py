@@ -9,6 +9,7 @@ from cluster import NODES, PATIENCE_SECONDS, Cluster
 from history import Action
 from processes import wait_for
 from resources import Collection, Deputy, Register, generate_name
+from web import build_login
 
 QUOTA = 3
 # The size of adjacent records that no client reads. A view cannot finish its load without them.
@@ -49,12 +50,8 @@ class Administrator:
         return str(self.call("POST", path, {singular: attributes}).json()[singular]["id"])
 
     def log_in(self, user: str, project: str | None, password: str = PASSWORD) -> str:
-        domain = {"id": "default"}
-        proof = {"methods": ["password"], "password": {"user": {"name": user, "domain": domain, "password": password}}}
-        scope = {"scope": {"project": {"name": project, "domain": domain}}} if project else {}
-        return token_of(
-            self.send(Request("POST", f"{IDENTITY}/auth/tokens", "", {"auth": {"identity": proof, **scope}}))
-        )
+        body = {"auth": build_login(user, password, project)}
+        return token_of(self.send(Request("POST", f"{IDENTITY}/auth/tokens", "", body)))
 
     def create_user(self, name: str) -> str:
         return self.create(f"{IDENTITY}/users", name=name, password=PASSWORD)

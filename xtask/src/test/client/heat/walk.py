@@ -13,8 +13,7 @@ import socket
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from string import Template
@@ -26,21 +25,12 @@ from openstack.connection import Connection
 
 import mariadb
 from cell_lab import read_blocks
-from processes import ENVIRONMENT, run
+from processes import ENVIRONMENT, run, wait_for
 
 PAGE = "operator/heat.md"
 HERE = Path(__file__).parent
 PROGRAMS = Path(sys.executable).parent
 WAIT_SECONDS = 300
-
-
-def wait_for(what: str, probe: Callable[[], Any]) -> Any:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not (found := probe()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {WAIT_SECONDS} s for {what}")
-        time.sleep(0.5)
-    return found
 
 
 def expect(what: str, found: object, expected: object) -> None:
@@ -99,7 +89,7 @@ def heat(port: int, directory: Path) -> Iterator[None]:
                 return probe.connect_ex(("127.0.0.1", port)) == 0
 
         try:
-            wait_for("Heat to listen", listens)
+            wait_for("Heat to listen", listens, WAIT_SECONDS)
             yield
         finally:
             service.kill()
@@ -113,7 +103,7 @@ def settle(tenant: Connection, stack: str, action: str) -> dict[str, str]:
         found = tenant.orchestration.get(f"/stacks/shop/{stack}").json()["stack"]
         return found if found["stack_status"] in (f"{action}_COMPLETE", f"{action}_FAILED") else None
 
-    found = wait_for(f"the end of {action}", finished)
+    found = wait_for(f"the end of {action}", finished, WAIT_SECONDS)
     status = found["stack_status"]
     expect(
         f"stack {action.lower()}", found["stack_status_reason"] if "FAILED" in status else status, f"{action}_COMPLETE"
@@ -122,7 +112,7 @@ def settle(tenant: Connection, stack: str, action: str) -> dict[str, str]:
 
 
 def signal(admin: Connection, tenant: Connection, port: int) -> None:
-    server = wait_for("the server", lambda: next(tenant.compute.servers(status="ACTIVE"), None))
+    server = wait_for("the server", lambda: next(tenant.compute.servers(status="ACTIVE"), None), WAIT_SECONDS)
     command = shlex.split(base64.b64decode(admin.compute.get_server(server.id).user_data).decode())
     expect("the signal's address", command[-1].split("/")[2], f"127.0.0.1:{port}")
     body = json.dumps({"status": "SUCCESS", "id": "shop", "data": "ready"})

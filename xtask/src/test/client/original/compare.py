@@ -1,6 +1,6 @@
 """Sends the same random requests to OpenStack's placement service, in this process, and to a cell, and reports differences.
 
-    compare.py CLOUDS_YAML FIRST_SEED LAST_SEED [REQUESTS]
+    PYTHONPATH=.. compare.py CLOUDS_YAML FIRST_SEED LAST_SEED [REQUESTS]
 
 Statuses, bodies, error codes and the headers that clients rely on are compared. Known upstream bugs are excluded, each with a comment
 below. The cell must have no nodes. Each sequence deletes its resources at the end.
@@ -22,6 +22,7 @@ from oslo_config import cfg
 from placement import conf, deploy
 
 from talk import Talk
+from web import build_login
 
 HEADERS = ["openstack-api-version", "cache-control", "content-type", "location"]
 SHOWN = 12
@@ -62,12 +63,7 @@ class Cell:
         self.session, auth = requests.Session(), cloud["auth"]
         self.session.trust_env, self.session.verify = False, cloud["cacert"]
         self.identity = auth["auth_url"]
-        domain = {"name": auth["user_domain_name"]}
-        user = {"name": auth["username"], "domain": domain, "password": auth["password"]}
-        self.login: dict[str, Any] = {
-            "identity": {"methods": ["password"], "password": {"user": user}},
-            "scope": {"project": {"name": auth["project_name"], "domain": domain}},
-        }
+        self.login = build_login(auth["username"], auth["password"], auth["project_name"])
         token = self.authenticate()
         # Only services may reshape.
         roles = {role["name"]: role["id"] for role in self.session.get(f"{self.identity}/roles").json()["roles"]}

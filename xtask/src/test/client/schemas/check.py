@@ -1,6 +1,6 @@
 """Checks a cell's compute or volume API against the schemas of the original, at every microversion.
 
-    check.py BINARY HOME compute|volume [--quick] [PATTERN]
+    PYTHONPATH=.. check.py BINARY HOME compute|volume [--quick] [PATTERN]
 
 The cell in HOME needs two fake nodes or more and the physical network `schemas`, and is unusable for anything else. `--quick` sends a
 request only at the microversions around each change of the original's contract. PATTERN selects cases by their route or action.

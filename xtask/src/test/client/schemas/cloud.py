@@ -1,21 +1,19 @@
 """A client of the cell, and the resources that the requests refer to."""
 
 import functools
-import http.client
 import itertools
 import json
 import pathlib
 import re
-import ssl
 import subprocess
-import time
 import urllib.parse
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-import yaml
-
+from cell_lab import read_openrc
 from originals import Json, Version, text
+from processes import wait_for
+from web import Connection, build_login
 
 Found = TypeVar("Found")
 # Aggregates, migrations and early hypervisors have numbers.
@@ -34,8 +32,6 @@ ROOTS = {
 # The microversions of the requests that prepare and delete resources.
 USUAL = {"compute": (2, 35), "volume": (3, 68)}
 WAIT_SECONDS = 60
-# The cell closes idle connections, so one that was idle for this long is reopened.
-IDLE_SECONDS = 2
 
 # The lists of everything that requests create, in the order of deletion: service, path, and the list's name.
 COLLECTIONS = [
@@ -60,51 +56,33 @@ class Cloud:
 
     def __init__(self, binary: str, home: str) -> None:
         self.binary, self.home = binary, home
-        cloud = yaml.safe_load(pathlib.Path(home, "clouds.yaml").read_text())["clouds"]["mainstay"]
-        auth, trusted = cloud["auth"], ssl.create_default_context(cafile=cloud["cacert"])
-        self.connection = http.client.HTTPSConnection(
-            urllib.parse.urlsplit(auth["auth_url"]).netloc, context=trusted, timeout=WAIT_SECONDS
-        )
-        self.token, self.last_used = "", 0.0
+        openrc = read_openrc(pathlib.Path(home))
+        self.connection = Connection(openrc["OS_AUTH_URL"], pathlib.Path(openrc["OS_CACERT"]))
+        self.token = ""
         # The server that changes share, and the unused servers of a node that is down.
         self.reused: str | None = None
         self.stranded: list[str] = []
-        self.token, self.project, self.user = self.login(auth["username"], auth["password"], auth["project_name"])
+        self.token, self.project, self.user = self.login("admin", openrc["OS_PASSWORD"], "admin")
 
     def login(self, user: str, password: str, project: str) -> tuple[str, str, str]:
         """A token, and the ids of its project and user."""
-        domain = {"name": "Default"}
-        identity = {
-            "methods": ["password"],
-            "password": {"user": {"name": user, "domain": domain, "password": password}},
-        }
-        auth = {"identity": identity, "scope": {"project": {"name": project, "domain": domain}}}
-        token = self.ok("identity", "POST /auth/tokens", {"auth": auth})["token"]
+        token = self.ok("identity", "POST /auth/tokens", {"auth": build_login(user, password, project)})["token"]
         return self.headers["X-Subject-Token"], token["project"]["id"], token["user"]["id"]
 
     def send(
         self, service: str, line: str, body: object = None, version: Version | None = None, token: str = ""
     ) -> tuple[int, object]:
         method, path = line.split(" ")
-        headers = {"X-Auth-Token": token or self.token, "Content-Type": "application/json"}
+        headers = {"X-Auth-Token": token or self.token}
         if method == "PATCH":
             headers["Content-Type"] = "application/openstack-images-v2.1-json-patch"
-        if isinstance(body, bytes):
-            headers["Content-Type"] = "application/octet-stream"
-        content = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         if version := version or USUAL.get(service):
             headers["OpenStack-API-Version"] = f"{service} {text(version)}"
-        if time.monotonic() - self.last_used > IDLE_SECONDS:
-            self.connection.close()
-        while True:
-            self.connection.request(method, ROOTS[service] + path, content, headers)
-            response = self.connection.getresponse()
-            data, self.headers, self.last_used = response.read(), response.headers, time.monotonic()
-            if response.status != 429:
-                return response.status, json.loads(data) if "json" in self.headers.get(
-                    "Content-Type", ""
-                ) and data else data or None
-            time.sleep(int(self.headers["Retry-After"]))
+        response = self.connection.send(method, ROOTS[service] + path, body, headers)
+        self.headers = response.headers
+        if response.text and "json" in response.headers.get("Content-Type", ""):
+            return response.status, json.loads(response.text)
+        return response.status, response.text.encode() or None
 
     def ok(self, service: str, line: str, body: object = None, version: Version | None = None) -> Any:
         status, answer = self.send(service, line, body, version)
@@ -184,13 +162,7 @@ class Cloud:
 
 def wait(subject: str, check: Callable[[], Found | None]) -> Found:
     """The first true result of `check`."""
-    deadline, pause = time.monotonic() + WAIT_SECONDS, 0.01
-    while not (result := check()):
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {WAIT_SECONDS} s for {subject}")
-        time.sleep(pause)
-        pause = min(pause * 1.5, 0.5)
-    return result
+    return wait_for(subject, check, WAIT_SECONDS, ignored=())
 
 
 class Scope:

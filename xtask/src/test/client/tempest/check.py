@@ -1,6 +1,6 @@
 """Runs a group of Tempest tests against a new cell, and compares with the expected results.
 
-    unshare --map-root-user --net target/tools/tempest/bin/python check.py BINARY DIRECTORY GROUP [REGEX]
+    PYTHONPATH=.. unshare --map-root-user --net target/tools/tempest/bin/python check.py BINARY DIRECTORY GROUP [REGEX]
 
 DIRECTORY is replaced, and gets the logs. REGEX selects tests by `Class.test_name`. The network namespace must have no
 interface but loopback. GROUP is a directory beside this file, with:
@@ -19,7 +19,6 @@ import shutil
 import socket
 import subprocess
 import sys
-import time
 import unittest
 from collections import Counter
 from collections.abc import Iterator
@@ -28,7 +27,9 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import NamedTuple
 
+from cell_lab import read_openrc
 from configuration import write_configuration
+from processes import serve, wait_for
 from selection import Selection, read_lines, select
 
 HERE = Path(__file__).resolve().parent
@@ -82,19 +83,13 @@ def cell(binary: Path, has_guests: bool) -> Iterator[dict[str, str]]:
     """Runs a cell in the current directory, and yields the variables of its `openrc`."""
     command = [str(binary), "dev", "--home", "home", "--listen", "127.0.0.1:8774"]
     command += ["--driver", "qemu"] if has_guests else ["--driver", "fake", "--nodes", "2"]
-    with Path("cell.log").open("w") as log:
-        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-    try:
-        deadline = time.monotonic() + WAIT_SECONDS
-        while "ready https://" not in Path("cell.log").read_text():
-            if process.poll() is not None or time.monotonic() > deadline:
-                sys.exit(f"the cell did not start:\n{Path('cell.log').read_text()}")
-            time.sleep(0.2)
-        yield dict(line.removeprefix("export ").split("=", 1) for line in Path("home/openrc").read_text().splitlines())
+    log = Path("cell.log")
+    with serve(log, *command, env=os.environ) as process:
+        wait_for("the cell", lambda: process.poll() is not None or "ready https://" in log.read_text(), WAIT_SECONDS)
+        if process.poll() is not None:
+            sys.exit(f"the cell did not start:\n{log.read_text()}")
+        yield read_openrc(Path("home"))
         subprocess.run([binary, "audit", "--home", "home"], check=True, timeout=WAIT_SECONDS)
-    finally:
-        process.terminate()
-        process.wait(WAIT_SECONDS)
 
 
 def differences(group: Path, results: list[Result], is_complete: bool) -> Iterator[str]:

@@ -5,8 +5,6 @@ from configparser import RawConfigParser
 from pathlib import Path
 from string import Template
 
-sys.path.append(str(Path(__file__).resolve().parent.parent))
-
 from cloud import Cloud
 from guests import build_image, connect_external_network
 
@@ -14,10 +12,7 @@ from guests import build_image, connect_external_network
 def upload_image(cloud: Cloud) -> str:
     wanted = {"name": "zeros", "disk_format": "raw", "container_format": "bare", "visibility": "public"}
     image = str(cloud.admin("POST", "/image/v2/images", wanted)["id"])
-    connection = cloud.connection()
-    headers = {"X-Auth-Token": cloud.admin.token, "Content-Type": "application/octet-stream"}
-    connection.request("PUT", f"/image/v2/images/{image}/file", bytes(1 << 20), headers)
-    assert connection.getresponse().status == 204
+    cloud.admin("PUT", f"/image/v2/images/{image}/file", bytes(1 << 20))
     return image
 
 

@@ -182,11 +182,7 @@ def defaults(cloud: Cloud, me: Person) -> None:
     for name, (properties, flavor, user) in images.items():
         body = {"name": name, "disk_format": "raw", "container_format": "bare"} | properties
         image = api("POST", "/image/v2/images", body)["id"]
-        headers = {"X-Auth-Token": api.token, "Content-Type": "application/octet-stream"}
-        upload = cloud.connection()
-        upload.request("PUT", f"/image/v2/images/{image}/file", bytes(1 << 16), headers)
-        assert upload.getresponse().status == 204
-        upload.close()
+        api("PUT", f"/image/v2/images/{image}/file", bytes(1 << 16))
         me.open(f"/servers/new?name={user}&image={image}&network={cloud.network}")
         has_default(me, "Flavor", f"Automatic: {flavor}")
         has_default(me, "Floating IP", "None")

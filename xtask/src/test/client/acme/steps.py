@@ -13,34 +13,22 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
-Found = TypeVar("Found")
+from cell_lab import read_openrc
+from processes import ENVIRONMENT, Found, run, wait_for
+from web import build_login
 
 MAINSTAY = str(Path(sys.argv[1]).absolute())
 NAME = "cloud.example.test"
 PORT = 8774
-# No proxy and no other setting of the caller reaches the programs.
-ENVIRONMENT = {
-    "PATH": os.environ["PATH"],
-    "LEGO_CA_CERTIFICATES": "pebble.crt",
-    "PEBBLE_VA_NOSLEEP": "1",
-    "PEBBLE_WFE_NONCEREJECT": "0",
-}
+ENVIRONMENT |= {"LEGO_CA_CERTIFICATES": "pebble.crt", "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"}
 CHAIN = Path(f"lego/certificates/{NAME}.crt")
 KEY = CHAIN.with_suffix(".key")
 DEV = [MAINSTAY, "dev", "--home", "home", "--driver", "fake", "--nodes", "0", "--listen", f"127.0.0.1:{PORT}"]
 DEV += ["--public-url", f"https://{NAME}:{PORT}", "--tls-cert", str(CHAIN), "--tls-key", str(KEY)]
-
-
-def run(*words: str | Path) -> str:
-    done = subprocess.run(words, env=ENVIRONMENT, capture_output=True, text=True, timeout=120)
-    assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
-    return done.stdout
 
 
 def start(log: str, *words: str | Path) -> subprocess.Popen[bytes]:
@@ -49,17 +37,9 @@ def start(log: str, *words: str | Path) -> subprocess.Popen[bytes]:
 
 
 def until(description: str, attempt: Callable[[], Found]) -> Found:
-    deadline = time.monotonic() + 90
-    last: Found | OSError | None = None
-    while time.monotonic() < deadline:
-        try:
-            if last := attempt():
-                print(description, flush=True)
-                return last
-        except OSError as error:
-            last = error
-        time.sleep(0.1)
-    raise AssertionError(f"not reached: {description}; last result: {last!r}")
+    found = wait_for(description, attempt)
+    print(description, flush=True)
+    return found
 
 
 def connect(cafile: str, host: str = NAME, port: int = PORT) -> http.client.HTTPSConnection:
@@ -123,16 +103,12 @@ def start_cell(*options: str) -> subprocess.Popen[bytes]:
 
 
 def log_in_with_openrc() -> None:
-    variables = dict(
-        line.removeprefix("export ").split("=", 1) for line in Path("home/openrc").read_text().splitlines()
-    )
+    variables = read_openrc(Path("home"))
     assert variables["OS_AUTH_URL"] == f"https://{NAME}:{PORT}/identity/v3", variables["OS_AUTH_URL"]
     cacert = variables["OS_CACERT"]
     assert f"cacert: {cacert}\n" in Path("home/clouds.yaml").read_text()
-    user = {"name": "admin", "domain": {"name": "Default"}, "password": variables["OS_PASSWORD"]}
     connection = connect(cacert)
-    identity = {"methods": ["password"], "password": {"user": user}}
-    request(connection, "/identity/v3/auth/tokens", {"auth": {"identity": identity}})
+    request(connection, "/identity/v3/auth/tokens", {"auth": build_login("admin", variables["OS_PASSWORD"])})
     assert request(connection, "/console/authority.crt") == Path(cacert).read_text()
     print("openrc, clouds.yaml and the console name a CA file that works", flush=True)
 

@@ -3,13 +3,13 @@
 //! The steps are in `acme/steps.py`, so that OpenSSL judges the certificates. They run in namespaces of their own: the only
 //! network is loopback, and every process ends with them.
 
-use crate::{packages, paths, run};
+use crate::{packages, python, run};
 
 /// The suite.
-pub(super) fn suite() -> anyhow::Result<()> {
+pub(in crate::test) fn suite() -> anyhow::Result<()> {
     packages::for_acme()?;
     let mut steps = run::command("unshare");
     steps.args(["--map-root-user", "--net", "--mount-proc", "--pid", "--fork", "--kill-child", "python3"]);
-    steps.arg(paths::root().join("xtask/src/test/acme/steps.py")).arg(harness::binary::path());
+    python::add_script(&mut steps, "acme/steps.py").arg(harness::binary::path());
     run::check(&mut steps)
 }
