@@ -69,14 +69,9 @@ impl Provenance {
     /// Fails if the measured code is linked into the load generator, and differs from that of the binary.
     pub fn check_generator(&self, subject: Subject, generator_commit: Option<&str>) -> anyhow::Result<()> {
         let commit = self.build.commit.as_str();
-        let is_linked = matches!(subject, Subject::KernelPath | Subject::Library);
         ensure!(
-            !is_linked || generator_commit == Some(commit),
+            subject != Subject::KernelPath || generator_commit == Some(commit),
             "it measures code in the load generator: build that from {commit}, with MAINSTAY_COMMIT"
-        );
-        ensure!(
-            subject != Subject::Library || self.generator_profile == RELEASE,
-            "it measures code in the load generator: build that with --release"
         );
         Ok(())
     }

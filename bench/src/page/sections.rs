@@ -11,8 +11,6 @@ pub enum Subject {
     BothBinaries,
     /// The kernel, as configured by code in the load generator. That must have the binary's commit.
     KernelPath,
-    /// Code in the load generator, which must have the binary's commit and profile.
-    Library,
 }
 
 /// One command, and its table.
@@ -59,23 +57,44 @@ pub struct Headline {
     pub measure: &'static str,
 }
 
-pub const CLUSTER: Run = Run::new("cluster --seconds 15 --pairs 2", Subject::BothBinaries);
-const SPREAD: Run = Run::new("cluster --spread --seconds 15 --pairs 2", Subject::BothBinaries);
-const ROUNDS: Run = Run::new("rounds --pairs 1", Subject::BothBinaries);
-const RESTART: Run = Run::new("scale --layout tenth --phase restart --pairs 1", Subject::BothBinaries);
-const MIXED_ON_CLUSTER: Run = Run::new("mixed --store cluster --pairs 1", Subject::BothBinaries);
+pub const CLUSTER: Run = Run::new("cluster --seconds 15 --pairs 2", Subject::BothBinaries).omit(&[
+    "load generator",
+    "deletes",
+    "look-ups",
+    "bytes from",
+    "including reads",
+]);
+const SPREAD: Run = Run::new("cluster --spread --seconds 15 --pairs 2", Subject::BothBinaries).omit(&[
+    "load generator",
+    "deletes",
+    "look-ups",
+    "bytes",
+    "including reads",
+    "puts",
+]);
+const ROUNDS: Run =
+    Run::new("rounds --pairs 2", Subject::BothBinaries).omit(&["last round: ", "at the end", "part of a name"]);
+const RESTART: Run = Run::new("scale --layout tenth --phase restart --pairs 1", Subject::BothBinaries).omit(&[
+    "enrolment",
+    "setup of",
+    "CPU per create",
+]);
+const MIXED_ON_CLUSTER: Run =
+    Run::new("mixed --store cluster --pairs 3", Subject::BothBinaries).omit(&["load generator"]);
 pub const LARGE: Run = Run::new("scale --layout tenth --phase lists,idle,agents,failover", Subject::Binary).omit(&[
     "enrolment",
     "setup of",
     "servers created",
     "CPU per create",
+    "p50",
+    "list, slowest",
 ]);
 
-const OVERLOAD: Run = Run::new("overload --scenario fifty-obey --pairs 1", Subject::BothBinaries);
+const OVERLOAD: Run = Run::new("overload --scenario fifty-obey --pairs 3", Subject::BothBinaries);
 const ALONE: Run = Run::new("alone", Subject::Binary);
-const STREAMS: Run = Run::new("packets --traffic stream,round-trips", Subject::KernelPath);
+const STREAMS: Run = Run::new("packets --traffic stream,round-trips", Subject::KernelPath).omit(&["MTU 1,500"]);
 const BALANCERS: Run = Run::new("balancers", Subject::Binary);
-const UNDO: Run = Run::new("undo --cycles 2000", Subject::Binary);
+const UNDO: Run = Run::new("undo --cycles 2000", Subject::Binary).omit(&["CPU per"]);
 
 pub const HEADLINES: &[Headline] = &[
     Headline {
@@ -209,7 +228,7 @@ pub const SECTIONS: &[Section] = &[
             "baseline. Both times include that code, in the load generator's profile.",
         ],
         runs: &[
-            Run::new("packets --traffic small-packets", Subject::KernelPath),
+            Run::new("packets --traffic small-packets", Subject::KernelPath).omit(&["MTU 1,500"]),
             Run::new("plugs", Subject::KernelPath),
         ],
         is_default: true,
@@ -220,9 +239,12 @@ pub const SECTIONS: &[Section] = &[
         method: &[
             "Nine reads to one write, from several projects. Each client creates a server, and then reads it five",
             "times, a detailed list of 20 servers twice, its ports and the flavors. The time runs until all servers",
-            "are `ACTIVE`. The first cell has the embedded store, and the second is a cluster.",
+            "are `ACTIVE`. The first cell is a cluster, and the second has the embedded store.",
         ],
-        runs: &[Run::new("mixed --nodes 50 --pairs 1", Subject::BothBinaries), MIXED_ON_CLUSTER],
+        runs: &[
+            MIXED_ON_CLUSTER,
+            Run::new("mixed --nodes 50 --pairs 1", Subject::BothBinaries).omit(&["load generator", "p50"]),
+        ],
         is_default: true,
     },
     Section {
@@ -324,27 +346,14 @@ pub const SECTIONS: &[Section] = &[
         is_default: true,
     },
     Section {
-        name: "components",
-        title: "Components",
-        method: &[
-            "The store's engines and the audit log, linked into the load generator, which must therefore be a",
-            "release build too. The audit log has keyed hashes in place of signatures.",
-        ],
-        runs: &[
-            Run::new("store", Subject::Library),
-            Run::new("etcd", Subject::Library),
-            Run::new("audit", Subject::Library),
-        ],
-        is_default: true,
-    },
-    Section {
         name: "full-size",
         title: "The full size",
         method: &[
             "5,000 fake nodes and 500,000 servers in 20,000 projects need up to an hour and 19 GB of memory. They",
             "are measured only with `--page --section full-size`.",
         ],
-        runs: &[Run::new("scale --layout full --phase lists,idle,restart --restarts 1", Subject::Binary)],
+        runs: &[Run::new("scale --layout full --phase lists,idle,restart --restarts 1", Subject::Binary)
+            .omit(&["setup of", "CPU per create"])],
         is_default: false,
     },
 ];

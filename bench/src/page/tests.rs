@@ -64,7 +64,6 @@ fn measured_code_must_be_a_release_build_of_the_commit() {
     assert!(provenance.check_generator(Subject::Binary, None).is_ok());
     assert!(provenance.check_generator(Subject::KernelPath, Some("aaaa")).is_ok());
     assert!(provenance.check_generator(Subject::KernelPath, Some("bbbb")).is_err());
-    assert!(provenance.check_generator(Subject::Library, Some("aaaa")).is_err());
 }
 
 #[test]
