@@ -1,11 +1,10 @@
 //! `mainstay`: a cloud in one binary. It sets the process up, and runs the crate `cli`.
 
-mod heap;
+mod allocator;
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    heap::configure();
     raise_file_limit();
     cli::run()
 }
