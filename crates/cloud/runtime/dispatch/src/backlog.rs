@@ -138,10 +138,11 @@ impl Backlog {
             let entries = reader.range(Operation::all()).map(|(key, entry)| (key.clone(), entry.clone()));
             (entries.collect::<Vec<_>>(), reader.revision())
         });
-        let operations = entries.iter().filter_map(|(key, entry)| AcceptedOperation::of(key, entry)).map(|accepted| {
-            let is_new = |reader: &Reader<'_>| reader.range(JournalEntry::of(accepted.id)).next().is_none();
-            AcceptedOperation { is_paced: accepted.is_paced && view.peek(is_new), ..accepted }
-        });
+        let operations =
+            entries.iter().filter_map(|(key, entry)| AcceptedOperation::of(view, key, entry)).map(|accepted| {
+                let is_new = |reader: &Reader<'_>| reader.range(JournalEntry::of(accepted.id)).next().is_none();
+                AcceptedOperation { is_paced: accepted.is_paced && view.peek(is_new), ..accepted }
+            });
         let operations: Vec<AcceptedOperation> = operations.collect();
         self.change(|ledger, now| {
             ledger.clear_operations();
@@ -160,7 +161,7 @@ impl Backlog {
                 Ok(batches) => self.change(|ledger, now| {
                     for batch in &batches {
                         *seen = batch.revision;
-                        batch.events.iter().for_each(|event| apply(ledger, now, event));
+                        batch.events.iter().for_each(|event| apply(view, ledger, now, event));
                     }
                 }),
                 Err(error) => return error,
@@ -178,9 +179,9 @@ struct AcceptedOperation {
 }
 
 impl AcceptedOperation {
-    fn of(key: &Key, entry: &Entry) -> Option<AcceptedOperation> {
+    fn of(view: &View, key: &Key, entry: &Entry) -> Option<AcceptedOperation> {
         let id = id_in(key, Operation::TABLE)?;
-        let (operation, _) = Operation::decode_entry(entry).ok()?;
+        let operation = view.decoded::<Operation>(entry.record()?).ok()?;
         let project = project_of(&operation).unwrap_or_default();
         Some(AcceptedOperation { id, project, is_paced: operation.kind == PACED_KIND })
     }
@@ -192,10 +193,10 @@ fn id_in(key: &Key, table: &str) -> Option<OperationId> {
     rest.split('/').next()?.parse().ok()
 }
 
-fn apply(ledger: &mut Ledger, now: Mono, Event { key, entry }: &Event) {
+fn apply(view: &View, ledger: &mut Ledger, now: Mono, Event { key, entry }: &Event) {
     match entry {
         None => id_in(key, Operation::TABLE).into_iter().for_each(|id| ledger.ended(now, id)),
-        Some(entry) => match AcceptedOperation::of(key, entry) {
+        Some(entry) => match AcceptedOperation::of(view, key, entry) {
             Some(it) => ledger.accepted(now, it.id, &it.project, it.is_paced),
             None => id_in(key, JournalEntry::TABLE).into_iter().for_each(|id| ledger.started(now, id)),
         },

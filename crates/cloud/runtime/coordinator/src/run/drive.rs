@@ -193,8 +193,9 @@ struct OperationRecords {
 async fn read_operation(coordinator: &Coordinator, id: OperationId) -> Option<OperationRecords> {
     let read = |reader: &Reader<'_>| {
         let Some(entry) = reader.entry_of::<Operation>(&id) else { return Ok(None) };
-        let (operation, revision) = Operation::decode_entry(entry)?;
         let encoded = entry.record().cloned().unwrap_or_default();
+        let operation = Arc::unwrap_or_clone(reader.decoded::<Operation>(&encoded)?);
+        let revision = entry.modified;
         let holds_subject = reader.entry(&record::busy_key(&operation.subject)).and_then(record::id_in) == Some(id);
         let (created, journal) = (operation.began_at(entry), record::journal(reader, id));
         let read_at = reader.revision();

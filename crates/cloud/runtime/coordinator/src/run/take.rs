@@ -94,7 +94,8 @@ impl Coordinator {
             self.admitter.operation_ended(id);
             return self.take_over.lock().ended(id);
         };
-        let Ok((Operation { owner, .. }, _)) = Operation::decode_entry(entry) else { return };
+        let Some(Ok(operation)) = entry.record().map(|value| self.view.decoded::<Operation>(value)) else { return };
+        let owner = operation.owner.clone();
         let (now, own) = (self.ring.world().now(), owner == self.options.owner);
         // The driver of an operation need not be notified of its creation, only of a later change by another process.
         if entry.modified > entry.created {
