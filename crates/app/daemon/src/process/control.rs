@@ -591,6 +591,7 @@ fn start_coordinator(
     let coordinator = Coordinator::start(view, ring, peers, directory, workflows, options);
     super::signatures::follow_retired_authorities(&process.base.credentials, &process.base.certificates, &coordinator);
     coordinator.report_to(&process.base.report);
+    coordinator.set_foreground(&process.base.foreground);
     coordinator.set_turns_min(admission::choose_turns_min(&process.base));
     let limited = Arc::clone(&coordinator);
     settings.follow(world, move |settings| limited.set_operations_max(operations_max(settings)));

@@ -1,7 +1,8 @@
 //! The async runtimes of a process that serves requests.
 //!
 //! A runtime has no priorities, so a request would wait behind the steps of all running operations. A control process
-//! therefore has a second, foreground runtime for the public API and for the view, which every read waits for.
+//! therefore has a second, foreground runtime for the public API and for the view, which every read waits for. The
+//! operations of quiet projects also start there.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -8,6 +8,7 @@
 mod admit;
 mod drive;
 mod floor;
+mod foreground;
 mod order;
 mod replay;
 mod take;
@@ -42,6 +43,7 @@ use crate::takeover::TakeOver;
 use crate::workflow::Workflow;
 
 use admit::Admitter;
+use foreground::Spawner;
 pub use replay::Replayer;
 
 /// How long to wait after a failure before asking the store again.
@@ -104,6 +106,7 @@ pub struct Coordinator {
     admitter: Arc<Admitter>,
     active: Mutex<BTreeMap<OperationId, ActiveOperation>>,
     queues: Arc<Queues>,
+    spawner: Spawner,
     floor: FloorSource,
     /// Paces the retries of all operations while the store does not answer.
     store_retries: RetryBudget,
@@ -152,6 +155,7 @@ impl Coordinator {
             directory: Arc::clone(directory),
             workflows,
             queues: Queues::start(ring.world(), options.concurrent),
+            spawner: Spawner::new(ring.world()),
             floor: floor::source(view),
             store_retries: RetryBudget::new(STORE_RETRIES),
             step_retries: RetryBudget::default(),
@@ -179,6 +183,11 @@ impl Coordinator {
     /// Lets this many operations use the store at once, however slow it is, within [`Options::concurrent`].
     pub fn set_turns_min(&self, turns: usize) {
         self.queues.set_turns_min(turns);
+    }
+
+    /// Lets the operations of quiet projects start on the runtime of `world`, which is not behind those of busy ones.
+    pub fn set_foreground(&self, world: &World) {
+        self.spawner.set_foreground(world);
     }
 
     /// Records in `report` the load of its queues, and the projects whose operations wait for long.
@@ -374,7 +383,11 @@ impl Coordinator {
             (changed, participant)
         };
         let coordinator = Arc::clone(self);
-        self.ring.world().spawn("work", async move {
+        let flow = self.view.peek(|reader| {
+            let (found, _) = reader.shared::<Operation>(&operation).ok()??;
+            Some(participant.classify(&found).flow.clone())
+        });
+        self.spawner.spawn(flow, async move {
             loop {
                 coordinator.await_first_turn(operation, &changed, &participant).await;
                 // Boxed, so that a queued operation needs little memory.
