@@ -6,8 +6,7 @@
 //!
 //! Some threads free more than they allocate, such as the store's. Their surplus reaches the others through a shared stack.
 //!
-//! Without the cache, the allocator takes 18 % of the CPU of creates on the embedded store, and with it 5 %. jemalloc and
-//! mimalloc 2 were slower.
+//! The cache saves about 8 % of the CPU of creates on the embedded store. jemalloc and mimalloc 2 saved less.
 
 #![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
 
