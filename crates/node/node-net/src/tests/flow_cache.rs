@@ -6,11 +6,12 @@ use driver::Direction;
 
 use super::frames::{ethernet, mac, udp4};
 use super::hosts::Hosts;
-use super::lab::{Guest, echoes};
+use super::lab::{Guest, await_that, echoes};
 use super::provider::frames::{COUNTED, IPV4, count};
 use super::samples;
 use super::topology::Topology;
 use crate::lab::provider::VOLLEY;
+use crate::nft;
 
 /// Two networks on two hosts, and their router. The first network has two guests on the first host, and one on the other.
 struct Cell {
@@ -113,4 +114,19 @@ fn connection_follows_a_migration_before_the_inspection() {
         assert!((0..VOLLEY).all(|_| echoes(&mut stream)), "the cache still names the former device");
         cell.topology.inspect(&cell.hosts);
     }
+}
+
+/// After a rollback, 0.3.0 replaces the rules of a tenant network with ones that mark no frame, and ignores the cache.
+#[test]
+fn cache_empties_under_rules_that_do_not_know_it() {
+    let cell = Cell::start("fce", 241);
+    cell.guests[1].echo(7);
+    let mut stream = cell.guests[0].connect(cell.guests[1].v4(), 7).unwrap();
+    assert!(cell.is_cached(0, 0, &mut stream));
+
+    let namespace = cell.hosts.lab(0).net.tag().network(cell.topology.networks[0].0.spec.id);
+    nft::apply(Some(&namespace), "flush chain bridge mainstay caching").unwrap();
+    await_that("a busy flow passes the rules again", || {
+        cell.count_bridged(0, 0, || assert!((0..VOLLEY).all(|_| echoes(&mut stream)))) >= 2 * VOLLEY
+    });
 }

@@ -13,6 +13,8 @@ use driver::NetworkState;
 
 use super::hosts::{Hosts, name, underlay};
 use super::lab::{Guest, Lab, SILENCE, TIMEOUT, connect, echoes};
+use crate::programs;
+use crate::rules::flow_cache;
 
 const SEEDS: std::ops::Range<u64> = 1..7;
 
@@ -38,6 +40,11 @@ fn packets_match_the_reachability_oracle() {
                 for port in &state.ports {
                     guests.insert(port.id, started(hosts.lab(host), &state, port));
                 }
+                // The inspection installs the flow cache, so forbidden probes meet the entries of allowed ones.
+                hosts.on(host, |lab| lab.net.repair(state.spec.id)).unwrap();
+                let namespace = hosts.lab(host).net.tag().network(state.spec.id);
+                let tables = programs::run(Some(&namespace), "nft", &["list tables"], "").unwrap();
+                assert_eq!(tables.contains(flow_cache::TABLE), state.ports.iter().next().is_some(), "seed {seed}");
             }
         }
         let probes = runtime.block_on(cell.probes());

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use driver::Underlay;
 use driver::underlay::{NodeAddress, PeerTable, Peers, decode_peers, write_peer};
 
+use super::former_peers::FormerPeers;
 use super::{Device, list_handshakes};
 use crate::lab::Lab;
 use crate::rtnetlink::{self, RouteFilter};
@@ -87,4 +88,26 @@ fn device_follows_peers_across_an_agent_restart() {
     expect(&device, &finish(&mut peers), &[2, 3, 5]);
     peers.mark_complete();
     expect(&device, &finish(&mut peers), &[3, 5]);
+}
+
+#[test]
+fn returned_peer_is_remembered_until_the_device_has_it() {
+    let mut former = FormerPeers::default();
+    let mut peers = table();
+    let mut attempt = |peers: &mut PeerTable| {
+        peers.finish();
+        former.update(peers.underlay());
+    };
+    peers.mark_complete();
+    join(&mut peers, "a", 1);
+    attempt(&mut peers);
+    peers.release("a");
+    attempt(&mut peers);
+    join(&mut peers, "a", 1);
+    attempt(&mut peers);
+    // That attempt has failed, and the next one also has a new peer.
+    join(&mut peers, "b", 2);
+    attempt(&mut peers);
+    assert_eq!(former.take_returned(), [address(1, 1).peer(true).unwrap().vxlan_endpoint.ip()]);
+    assert!(former.take_returned().is_empty());
 }

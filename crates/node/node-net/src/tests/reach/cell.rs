@@ -28,6 +28,9 @@ use world_sim::rng::Rng;
 
 use super::{Guest, SILENCE, TIMEOUT, connect, echoes, name, underlay};
 
+/// The length of an allowed flow. Almost every such flow enters the flow cache, which samples one frame in 16.
+const ROUND_TRIPS: usize = 48;
+
 /// The agents other than the first.
 pub(super) const FURTHER: [&str; 3] = ["node-2", "node-3", "node-4"];
 pub(super) const PROBES: [Traffic; 3] = [Traffic::Tcp(80), Traffic::Udp(80), Traffic::Udp(81)];
@@ -74,7 +77,11 @@ fn answers(to: SocketAddr, long: bool) -> std::io::Result<bool> {
     socket.set_read_timeout(Some(SILENCE))?;
     let tries = if long { TIMEOUT.as_millis() / SILENCE.as_millis() } else { 1 };
     let mut buffer = [0u8; 16];
-    Ok((0..tries).any(|_| socket.send_to(b"hello", to).is_ok() && socket.recv(&mut buffer).is_ok()))
+    let mut is_answered =
+        || (0..tries).any(|_| socket.send_to(b"hello", to).is_ok() && socket.recv(&mut buffer).is_ok());
+    // A single reply refutes a prediction of silence.
+    let round_trips = if long { ROUND_TRIPS } else { 1 };
+    Ok((0..round_trips).all(|_| is_answered()))
 }
 
 /// One probed connection and the oracle's prediction.
@@ -93,7 +100,9 @@ impl Probe {
         let time = if *expected { TIMEOUT } else { SILENCE };
         let found = guest.run(|| match traffic {
             Traffic::Tcp(port) => {
-                Ok(connect(SocketAddr::new(*to, *port), time).is_ok_and(|mut stream| echoes(&mut stream)))
+                let round_trips = if *expected { ROUND_TRIPS } else { 1 };
+                let stream = connect(SocketAddr::new(*to, *port), time);
+                Ok(stream.is_ok_and(|mut stream| (0..round_trips).all(|_| echoes(&mut stream))))
             }
             Traffic::Udp(port) => answers(SocketAddr::new(*to, *port), *expected),
             Traffic::Icmp(..) | Traffic::Other(_) => panic!("nothing here sends {traffic}"),
