@@ -17,18 +17,10 @@ const CHANGE_SETTINGS: &str = "echo RUST_BACKTRACE=full >> /etc/mainstay/agent.e
     (umask 077; echo AWS_SECRET_ACCESS_KEY=only-on-c1 > /etc/mainstay/backup.env)";
 const SHOW_SETTINGS: &str = "cd /etc/mainstay; cat agent.env backup.env; stat --format '%U %a' backup.env";
 
-#[test]
-fn grows_and_replaces_first_host_on_debian_12() {
-    grow_and_replace_first_host(38, Release::BookwormNode);
-}
-
+/// The suite `outages` forms a cluster and replaces its first host on Debian 12.
 #[test]
 fn grows_and_replaces_first_host_on_debian_13() {
-    grow_and_replace_first_host(46, Release::Trixie);
-}
-
-fn grow_and_replace_first_host(number: u8, release: Release) {
-    let mut site = Site::with_packages(number, release, &CONTROL);
+    let mut site = Site::with_packages(46, Release::Trixie, &CONTROL);
     CONTROL.iter().for_each(|name| drop(site.host(name).must(DISABLE_SSH)));
     let guest = FirstGuest::watch(&site, &site.host("c1").must("mainstay up"));
     assert!(count_and_follow(&site, "operator/cluster.md", "Form the cluster") <= 5);
