@@ -34,9 +34,8 @@ use self::observer::{Observer, log};
 use self::workload::Workload;
 use crate::{build, host_image, integrity, isolation, package, packages, revision};
 
-/// The number of outages in the long suite, and in the release check.
-pub(crate) const OUTAGES: usize = 30;
-pub(crate) const SAMPLE_OUTAGES: usize = 5;
+/// The number of outages in each layout of the long suite.
+const OUTAGES: usize = 30;
 
 /// The options of `cargo xtask outages`.
 #[derive(Default, clap::Args)]
@@ -79,9 +78,15 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
 }
 
 /// Tests the working tree with all faults, in both layouts.
-pub(crate) fn run_suite(seed: u64, outages: usize) -> anyhow::Result<()> {
-    check(&Options { seed, outages, replace_host: true, ..Options::default() })?;
-    check(&Options { seed, outages, replace_host: true, replicated: true, ..Options::default() })
+pub(crate) fn run_suite(seed: u64) -> anyhow::Result<()> {
+    check(&Options { seed, outages: OUTAGES, replace_host: true, ..Options::default() })?;
+    check(&Options { seed, outages: OUTAGES, replace_host: true, replicated: true, ..Options::default() })
+}
+
+/// The sample of the release check. With replicated storage, replacing each host would take half of that check's time.
+pub(crate) fn run_sample(seed: u64) -> anyhow::Result<()> {
+    check(&Options { seed, outages: 5, replace_host: true, ..Options::default() })?;
+    check(&Options { seed, outages: 2, replicated: true, ..Options::default() })
 }
 
 /// Builds the package, and runs the outages in new namespaces.

@@ -39,7 +39,7 @@ pub(crate) struct TestOptions {
     /// Run the gate and then every long suite, except those that have passed with identical inputs.
     #[arg(long, group = "selection")]
     all: bool,
-    /// Run only this long suite; may be repeated. An unknown name lists the suites.
+    /// Run only this long suite, or this part of one; may be repeated. An unknown name lists the suites.
     #[arg(long = "suite", value_name = "NAME", group = "selection")]
     suites: Vec<String>,
     /// With `--all`: also rerun the suites that have passed.

@@ -40,7 +40,7 @@ const SEED_VARIABLE: &str = "MAINSTAY_SEED";
 /// The number of lines that are printed from the log of a failed check.
 const LOG_LINES_SHOWN: usize = 40;
 
-/// A long suite, or a part of the release check.
+/// A long suite or one of its parts, or a check of the release.
 struct Suite {
     name: &'static str,
     description: &'static str,
@@ -79,16 +79,21 @@ impl Tier {
         if names.is_empty() {
             return Ok(self.required().iter().collect());
         }
-        names.iter().map(|name| self.find(name)).collect()
+        let found: anyhow::Result<Vec<_>> = names.iter().map(|name| self.find(name)).collect();
+        Ok(found?.concat())
     }
 
-    fn find(self, name: &str) -> anyhow::Result<&'static Suite> {
+    /// All parts of the suite `name`, or else the part with that name.
+    fn find(self, name: &str) -> anyhow::Result<Vec<&'static Suite>> {
         let optional = if self == Tier::Long { long::OPTIONAL } else { &[] };
         let suites = self.required().iter().chain(optional);
-        if let Some(suite) = suites.clone().find(|suite| suite.name.eq_ignore_ascii_case(&name.replace('_', "-"))) {
-            return Ok(suite);
+        let wanted = name.replace('_', "-").to_ascii_lowercase();
+        let is_wanted = |suite: &&Suite| suite.name == wanted || suite.name.split('/').any(|it| it == wanted);
+        let found: Vec<_> = suites.clone().filter(is_wanted).collect();
+        if !found.is_empty() {
+            return Ok(found);
         }
-        let known: String = suites.map(|suite| format!("\n  {:<16} {}", suite.name, suite.description)).collect();
+        let known: String = suites.map(|suite| format!("\n  {:<24} {}", suite.name, suite.description)).collect();
         bail!("there is no suite `{name}`; there are{known}")
     }
 }
@@ -133,7 +138,7 @@ fn install_prerequisites(suites: &[&Suite]) -> anyhow::Result<()> {
 /// The body of the process that the runner starts for each suite.
 pub(crate) fn run_child(tier: Tier, name: &str) -> anyhow::Result<()> {
     ensure!(std::env::var_os(build::PREBUILT_VARIABLE).is_some(), "only the suite runner uses this command");
-    (tier.find(name)?.run)()
+    tier.find(name)?.iter().try_for_each(|suite| (suite.run)())
 }
 
 /// The seed for the random choices of suites.
@@ -237,4 +242,24 @@ fn run_logged(child: &mut Command, log: &Path) -> anyhow::Result<bool> {
     }
     println!("failed; the whole output is in {}", log.display());
     Ok(false)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn select(name: &str) -> Vec<&'static str> {
+        Tier::Long.find(name).unwrap().iter().map(|suite| suite.name).collect()
+    }
+
+    #[test]
+    fn name_selects_a_suite_or_one_part() {
+        assert_eq!(select("Packages"), ["packages/installed", "packages/disaster"]);
+        assert_eq!(select("large_backup"), ["large/large-backup"]);
+        assert!(Tier::Long.find("pack").is_err());
+        for suite in long::SUITES {
+            let part = suite.name.rsplit('/').next().unwrap();
+            assert_eq!([select(suite.name), select(part)], [[suite.name]; 2], "a name is ambiguous");
+        }
+    }
 }

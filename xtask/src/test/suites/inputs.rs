@@ -77,7 +77,7 @@ mod tests {
 
     #[test]
     fn only_a_suites_inputs_change_its_fingerprint() {
-        let suite = Tier::Long.find("pools").unwrap();
+        let suite = Tier::Long.find("pools").unwrap()[0];
         let mut inputs = Inputs { files: BTreeMap::new(), variables: BTreeMap::new() };
         for (path, counts) in [
             ("README.md", false),

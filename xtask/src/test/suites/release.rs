@@ -1,6 +1,6 @@
 //! The release check: a sample of each area of the long suites, on the unoptimised build and with fixed seeds.
 //!
-//! All checks together must take less than 90 minutes on two cores.
+//! All checks together must take less than an hour on two cores.
 
 use super::long::{self, install_python};
 use super::selection::Tests;
@@ -109,7 +109,7 @@ pub(super) const CHECKS: &[Suite] = &[
         description: "a power loss of all packaged hosts, and some other outages",
         files: &["xtask/src/outages", "docs/operator/cluster.md", "docs/operator/recovery.md"],
         prepare: outages::prepare,
-        run: || outages::run_suite(read_seed()?, outages::SAMPLE_OUTAGES),
+        run: || outages::run_sample(read_seed()?),
     },
     Suite {
         name: "integrity",

@@ -76,7 +76,7 @@ impl Results {
     }
 
     pub(super) fn format_table(&self, suites: &[&str]) -> String {
-        let mut table = format!("{:<16} {:<8} {:>7}  {:<14} binary\n", "suite", "result", "minutes", "commit");
+        let mut table = format!("{:<24} {:<8} {:>7}  {:<14} binary\n", "suite", "result", "minutes", "commit");
         let mut total = 0.0;
         for suite in suites {
             let Some(SuiteResult { outcome, seconds, commit, binary, .. }) = self.by_suite.get(*suite) else {
@@ -84,10 +84,10 @@ impl Results {
             };
             let minutes = *seconds as f64 / 60.0;
             total += minutes;
-            table += &format!("{suite:<16} {:<8} {minutes:>7.1}  {commit:<14} {binary:.12}\n", outcome.as_str());
+            table += &format!("{suite:<24} {:<8} {minutes:>7.1}  {commit:<14} {binary:.12}\n", outcome.as_str());
         }
         let outcome = if self.list_failed(suites).is_empty() { Outcome::Passed } else { Outcome::Failed };
-        table + &format!("{:<16} {:<8} {total:>7.1}", "in all", outcome.as_str())
+        table + &format!("{:<24} {:<8} {total:>7.1}", "in all", outcome.as_str())
     }
 }
 
