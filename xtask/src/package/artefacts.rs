@@ -1,6 +1,7 @@
 //! `cargo xtask artefacts`: everything that a release publishes. Nothing in it names the address at which it is served.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -30,9 +31,14 @@ pub(crate) struct ArtefactOptions {
 struct SigningKey(tempfile::TempDir);
 
 impl SigningKey {
+    fn create_home() -> anyhow::Result<SigningKey> {
+        // By default, other users could read the key in a temporary directory.
+        Ok(SigningKey(tempfile::Builder::new().permissions(fs::Permissions::from_mode(0o700)).tempdir()?))
+    }
+
     fn import(file: &Path) -> anyhow::Result<SigningKey> {
         let content = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-        let key = SigningKey(tempfile::tempdir()?);
+        let key = SigningKey::create_home()?;
         let copied = key.0.path().join("imported");
         fs::write(&copied, content)?;
         run::output(key.gpg().arg("--import").arg(copied)).with_context(|| format!("cannot use {}", file.display()))?;
@@ -43,7 +49,7 @@ impl SigningKey {
     }
 
     fn generate() -> anyhow::Result<SigningKey> {
-        let key = SigningKey(tempfile::tempdir()?);
+        let key = SigningKey::create_home()?;
         run::output(key.gpg().args(["--passphrase", "", "--quick-generate-key", "Mainstay test", "ed25519"]))?;
         Ok(key)
     }
@@ -132,4 +138,15 @@ fn build_repository(packages: &[PathBuf], dir: &Path, key: &SigningKey) -> anyho
     fs::write(dir.join("Release"), release)?;
     run::check(key.gpg().args(["--output", "InRelease", "--clearsign", "Release"]).current_dir(dir))?;
     key.export_public(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_its_owner_can_read_the_signing_key() {
+        let key = SigningKey::create_home().unwrap();
+        assert_eq!(fs::metadata(key.0.path()).unwrap().permissions().mode() & 0o777, 0o700);
+    }
 }
