@@ -9,9 +9,13 @@ import restores
 from api import IDENTITY, Request
 from cluster import PATIENCE_SECONDS, RPC_PORT
 from lab import Lab, await_true, run_together
-from network import CLIENT_PORT, HOSTS, PEER_PORT, CommitFault, address, drop_packets
+from network import CLIENT_PORT, HOSTS, PEER_PORT, CommitFault, Link, address, drop_packets
 from processes import wait_for
 from tenants import BALLAST_BYTES
+
+# A process that has sent no commit after this many writes, or this time, forwards its transactions.
+WRITES_UNTIL_COMMIT_MAX = 30
+COMMIT_WAIT_SECONDS = 3
 
 
 def kill_control(lab: Lab) -> None:
@@ -99,14 +103,14 @@ def revoke_in_partition(lab: Lab) -> None:
 
 
 def break_commits(lab: Lab, fault: CommitFault, host: int) -> None:
+    """Breaks the next commit of a process. One that forwards its transactions sends none, and its writer gets the fault."""
     link = lab.cluster.links[host]
     link.commit_faults.append(fault)
-
-    def is_injected() -> bool:
+    for _ in range(WRITES_UNTIL_COMMIT_MAX):
         lab.tenants.ports.create(host, lab.random)
-        return not link.commit_faults
-
-    await_true(f"a commit of c{host}", is_injected)
+        if not link.commit_faults:
+            return
+    link.commit_faults.clear()
 
 
 def lose_responses(lab: Lab) -> None:
@@ -121,10 +125,17 @@ def delay_commits(lab: Lab) -> None:
 
 def partition_after_commit(lab: Lab) -> None:
     """A process loses a commit's response, and then all others, so it cannot resolve the outcome."""
-    link = lab.cluster.links[lab.pick_host()]
-    link.has_broken_commit.clear()
-    link.commit_faults.append(CommitFault.LOST_RESPONSE)
-    assert link.has_broken_commit.wait(PATIENCE_SECONDS), "the clients have sent no commit"
+
+    def lose_response() -> Link | None:
+        link = lab.cluster.links[lab.pick_host()]
+        link.has_broken_commit.clear()
+        link.commit_faults.append(CommitFault.LOST_RESPONSE)
+        # A process that forwards its transactions sends no commit.
+        has_committed = link.has_broken_commit.wait(COMMIT_WAIT_SECONDS)
+        link.commit_faults.clear()
+        return link if has_committed else None
+
+    link = wait_for("a commit of any process", lose_response, PATIENCE_SECONDS)
     with link.stall():
         lab.linger()
         link.disconnect()
