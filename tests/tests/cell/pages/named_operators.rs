@@ -72,11 +72,14 @@ impl Person {
 
     /// The whole response to a call that must succeed.
     fn call(&self, cell: &Cell, method: &str, message: &impl Message) -> String {
+        self.try_call(cell, method, message).unwrap_or_else(|text| panic!("{method}: {text}"))
+    }
+
+    fn try_call(&self, cell: &Cell, method: &str, message: &impl Message) -> Result<String, String> {
         let mut connection = cell.raw_endpoint().connect_http();
         connection.send(&self.encode_call(method, Some(message.encode_to_vec()))).expect("it is open");
         let text = String::from_utf8_lossy(&connection.answer(false).expect("an answer").body).into_owned();
-        assert!(text.contains("grpc-status:0\n"), "{method}: {text}");
-        text
+        if text.contains("grpc-status:0\n") { Ok(text) } else { Err(text) }
     }
 
     /// An endless stream whose call has reached the coordinator.
@@ -258,6 +261,13 @@ fn gateway_names_the_person_and_ends_with_the_role() {
     full.client.send("DELETE", "/identity/v3/auth/tokens", &own_token, None).expect("an answer").is(204);
     skip_to(&mut stream, "grpc-status:16");
 
-    processes.kill("store");
-    assert!(viewer.call(&cell, &format!("{SERVICE}/ListNodes"), &()).contains("node-1"));
+    // If the store's last commit has reached only the coordinator, the API must refuse: it could be a revocation.
+    let nodes = until("a call without the store", WITHIN, || {
+        processes.kill("store");
+        viewer.try_call(&cell, &format!("{SERVICE}/ListNodes"), &()).inspect_err(|_| {
+            processes.run("store");
+            cell.nodes_up(1);
+        })
+    });
+    assert!(nodes.contains("node-1"));
 }
