@@ -127,6 +127,7 @@ fn cache_empties_under_rules_that_do_not_know_it() {
     let namespace = cell.hosts.lab(0).net.tag().network(cell.topology.networks[0].0.spec.id);
     nft::apply(Some(&namespace), "flush chain bridge mainstay caching").unwrap();
     await_that("a busy flow passes the rules again", || {
+        let mut stream = stream.try_clone().unwrap();
         cell.count_bridged(0, 0, || assert!((0..VOLLEY).all(|_| echoes(&mut stream)))) >= 2 * VOLLEY
     });
 }
