@@ -74,8 +74,6 @@ class Cloud:
     ) -> tuple[int, object]:
         method, path = line.split(" ")
         headers = {"X-Auth-Token": token or self.token}
-        if method == "PATCH":
-            headers["Content-Type"] = "application/openstack-images-v2.1-json-patch"
         if version := version or USUAL.get(service):
             headers["OpenStack-API-Version"] = f"{service} {text(version)}"
         response = self.connection.send(method, ROOTS[service] + path, body, headers)
