@@ -13,7 +13,7 @@ use world::{BoxFuture, Mono, World};
 
 use crate::queue::Flow;
 
-/// A project is quiet while it has fewer operations in this coordinator.
+/// A quiet project has at most this many operations in this coordinator, including the new one.
 const QUIET_OPERATIONS_MAX: usize = 4;
 /// The mean time between two starts in the foreground. Without it, a flood from many projects would all be quiet.
 const START_INTERVAL: Duration = Duration::from_millis(20);
