@@ -6,7 +6,7 @@
 //!
 //! Some threads free more than they allocate, such as the store's. Their surplus reaches the others through a shared stack.
 //!
-//! The cache saves about 8 % of the CPU of creates on the embedded store. jemalloc and mimalloc 2 saved less.
+//! The cache saves about 8 % of the CPU of creates on the embedded store. jemalloc was no better, and mimalloc 2 worse.
 
 #![expect(unsafe_code, reason = "`GlobalAlloc` is an unsafe trait")]
 
@@ -84,6 +84,7 @@ impl BlockStack {
     /// Adds a free block. Returns whether there was space for it.
     fn push(&self, class: SizeClass, block: *mut u8) -> bool {
         let length = self.length.get();
+        // The same bound as `capacity`, without a division in every `dealloc`.
         let has_space = length < STACK_BLOCKS_MAX && (length + 1) * class.layout().size() <= STACK_BYTES_MAX;
         if has_space {
             self.blocks[length].set(block);
