@@ -2,7 +2,8 @@
 //!
 //! A push carries all of its node's pending changes. Prompt changes are due at once. Batched ones are pushed in sweeps
 //! over all nodes that have any, and the pause after a sweep grows with its number of calls. So a quiet cell delays
-//! nothing, and a busy one makes a bounded number of calls per second, however fast servers are created.
+//! nothing, and a busy one makes a bounded number of calls per second, however fast servers are created. Its coordinators
+//! share that number.
 //!
 //! Nodes that reconnect with their state are resynchronized one after another, because all of them do so when a
 //! coordinator restarts.
@@ -237,7 +238,7 @@ impl PushSchedule {
             // A stream of prompt changes must not starve the other nodes.
             (Some((due, node)), Some((batched, _))) if due <= batched + PAUSE_MAX => node,
             (_, Some((_, node))) => {
-                self.charge(now, 1);
+                self.charge(now);
                 node
             }
             (None, None) => return None,
@@ -253,8 +254,10 @@ impl PushSchedule {
         call
     }
 
-    /// Extends the pause before the next sweep by that of `calls` calls.
-    pub(crate) fn charge(&mut self, now: Mono, calls: usize) {
+    /// Extends the pause before the next sweep for one call.
+    fn charge(&mut self, now: Mono) {
+        // Each of the other coordinators makes a call in the same time, to another node.
+        let calls = self.coordinators.len().max(1);
         let paid_until = self.paid_until.max(now) + self.pause_after(calls);
         self.paid_until = paid_until.min(now + CREDIT + PAUSE_MAX);
     }
@@ -364,6 +367,35 @@ mod tests {
                 assert!(swept == count || (swept == 0 && round > 0), "all nodes get the same difference");
                 (calls, last) = (calls + swept, if swept > 0 { now } else { last });
                 assert!(now.since(last) < PAUSE_MAX);
+            }
+            assert!(calls <= 60 * per_second, "{calls} calls to {count} nodes in a minute");
+        }
+    }
+
+    #[test]
+    fn coordinators_share_the_calls_and_still_bound_the_delay() {
+        for (count, per_second) in [(50, 120), (500, 180), (5000, 1100)] {
+            let mut schedules = Vec::from_iter(coordinators().iter().map(|own| PushSchedule::new(own)));
+            let nodes = Vec::from_iter((0..count).map(|number| NodeName::from(format!("n{number}"))));
+            for schedule in &mut schedules {
+                schedule.set_coordinators(coordinators());
+                nodes.iter().for_each(|node| schedule.connect(node));
+            }
+            let mut calls = 0;
+            let mut last_push = [Mono::START; 3];
+            for second in 0..60 {
+                let now = Mono::START + Duration::from_secs(second);
+                for (schedule, last) in schedules.iter_mut().zip(&mut last_push) {
+                    nodes.iter().for_each(|node| change(schedule, node, now, 1, Urgency::Batched));
+                    while let Some(call) = schedule.take(now) {
+                        schedule.succeeded(&call.node);
+                        calls += 1;
+                        if !call.is_query {
+                            *last = now;
+                        }
+                    }
+                    assert!(now.since(*last) < PAUSE_MAX, "{count} nodes, after {second} s");
+                }
             }
             assert!(calls <= 60 * per_second, "{calls} calls to {count} nodes in a minute");
         }
