@@ -592,7 +592,7 @@ fn start_coordinator(
     super::signatures::follow_retired_authorities(&process.base.credentials, &process.base.certificates, &coordinator);
     coordinator.report_to(&process.base.report);
     coordinator.set_foreground(&process.base.foreground);
-    coordinator.set_turns_min(admission::choose_turns_min(&process.base));
+    coordinator.set_turns_min(admission::TURNS_MIN);
     let limited = Arc::clone(&coordinator);
     settings.follow(world, move |settings| limited.set_operations_max(operations_max(settings)));
     let others = CellMembers {

@@ -27,22 +27,17 @@ impl api_admission::Backlog for OperationBacklog {
     }
 }
 
-/// The fewest concurrent changes. Much of a store's CPU time is spent per commit, above all in etcd, so a limit that
-/// follows latency alone settles at small commits and a low rate.
-fn choose_changes_min(base: &Base) -> usize {
-    if base.plan.home.cell.store.is_embedded() { 32 } else { 64 }
-}
-
+/// The fewest concurrent changes. Much of a store's CPU time is spent per commit, so a limit that follows latency alone
+/// settles at small commits and a low rate.
+const CHANGES_MIN: usize = 64;
 /// The same for a coordinator's turns. A boot waits for the store several times for each accepted request.
-pub(super) fn choose_turns_min(base: &Base) -> usize {
-    4 * choose_changes_min(base)
-}
+pub(super) const TURNS_MIN: usize = 4 * CHANGES_MIN;
 
 /// Creates the admission control, and sizes its queue for the current limit on connections.
 pub(super) fn start(base: &Base, backlog: &Arc<Backlog>) -> Admission {
     let admission =
         Admission::new(&base.foreground, &base.report, Some(Arc::new(OperationBacklog(Arc::clone(backlog)))));
-    admission.set_changes_min(choose_changes_min(base));
+    admission.set_changes_min(CHANGES_MIN);
     let sized = admission.clone();
     base.settings.follow(&base.world, move |settings| sized.set_connections_max(connections_max(settings)));
     admission
