@@ -26,7 +26,7 @@ use crate::rows;
 /// WAL pages of 4 KiB that trigger a checkpoint. More: slower to open; fewer: more pages written twice.
 const CHECKPOINT_PAGES: u32 = 4096;
 /// The longest time from the start of one write to the end of the pause after it.
-const GROUP_INTERVAL: Duration = Duration::from_millis(5);
+const GROUP_INTERVAL: Duration = Duration::from_millis(2);
 /// The same from [`BUSY_COMMITS`] on, when the processors have other work during the pause. That holds only while enough
 /// callers run concurrently: each commits at most once in this time.
 const BUSY_GROUP_INTERVAL: Duration = Duration::from_millis(12);

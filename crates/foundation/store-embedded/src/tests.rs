@@ -312,9 +312,9 @@ async fn flush_of_new_records_is_independent_of_size() {
 fn only_small_groups_on_a_fast_disk_pause() {
     let micros = Duration::from_micros;
     assert_eq!(pause(10, micros(100)), Some(micros(400)));
-    assert_eq!(pause(10, micros(1500)), Some(micros(3500)));
+    assert_eq!(pause(10, micros(1500)), Some(micros(500)));
     assert_eq!(pause(64, micros(3000)), Some(micros(9000)));
-    assert_eq!([pause(1, micros(100)), pause(200, micros(100)), pause(10, micros(6000))], [None; 3]);
+    assert_eq!([pause(1, micros(100)), pause(200, micros(100)), pause(10, micros(5000))], [None; 3]);
 }
 
 async fn found_in(dir: &Path) -> (Vec<(Key, Entry)>, Revision) {
