@@ -307,7 +307,7 @@ impl ControlProcess {
             let concurrent = if cell.size.large { OPERATIONS_MAX_LARGE } else { OPERATIONS_MAX };
             let recorder = recording::Recorder::start(world, None, replay::subject_name, &records::REDACTOR);
             cell.table.lock().recorders.push(Arc::clone(&recorder));
-            let options = Options { owner: name, concurrent, signatures, recorder: Some(recorder) };
+            let options = Options { owner: name, concurrent, signatures, recorder: Some(recorder), foreground: None };
             let balancing =
                 balancer_workflows::Context::new(&sessions, directory, &settings, &context.picks, &context.vault);
             let coordinator =

@@ -577,6 +577,7 @@ fn start_coordinator(
         concurrent: operations_max(&process.base.settings),
         signatures: process.signatures.clone(),
         recorder: Some(Arc::clone(&process.base.recorder)),
+        foreground: Some(process.base.foreground.clone()),
     };
     let recorder = Arc::clone(&process.base.recorder);
     let follow = move |settings: &Settings| recorder.set_enabled(settings.get(&keys::RECORD_OPERATIONS));
@@ -591,7 +592,6 @@ fn start_coordinator(
     let coordinator = Coordinator::start(view, ring, peers, directory, workflows, options);
     super::signatures::follow_retired_authorities(&process.base.credentials, &process.base.certificates, &coordinator);
     coordinator.report_to(&process.base.report);
-    coordinator.set_foreground(&process.base.foreground);
     coordinator.set_turns_min(admission::TURNS_MIN);
     let limited = Arc::clone(&coordinator);
     settings.follow(world, move |settings| limited.set_operations_max(operations_max(settings)));

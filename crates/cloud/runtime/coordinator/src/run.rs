@@ -62,6 +62,8 @@ pub struct Options {
     pub signatures: Signatures,
     /// Records its operations.
     pub recorder: Option<Arc<Recorder>>,
+    /// A runtime whose tasks do not wait behind those of busy projects. The operations of quiet projects start there.
+    pub foreground: Option<World>,
 }
 
 /// The present state of an operation, for operators.
@@ -135,7 +137,9 @@ impl Coordinator {
     ) -> Arc<Coordinator> {
         let coordinator = Coordinator::new(view, ring, peers, directory, workflows, options);
         let running = Arc::clone(&coordinator);
-        ring.world().spawn("coordinator", async move { running.run().await });
+        // This task notices new operations, so a quiet project's would otherwise wait with it.
+        let world = coordinator.options.foreground.as_ref().unwrap_or(ring.world());
+        world.spawn("coordinator", async move { running.run().await });
         coordinator
     }
 
@@ -155,7 +159,7 @@ impl Coordinator {
             directory: Arc::clone(directory),
             workflows,
             queues: Queues::start(ring.world(), options.concurrent),
-            spawner: Spawner::new(ring.world()),
+            spawner: Spawner::new(ring.world(), options.foreground.clone()),
             floor: floor::source(view),
             store_retries: RetryBudget::new(STORE_RETRIES),
             step_retries: RetryBudget::default(),
@@ -183,11 +187,6 @@ impl Coordinator {
     /// Lets this many operations use the store at once, however slow it is, within [`Options::concurrent`].
     pub fn set_turns_min(&self, turns: usize) {
         self.queues.set_turns_min(turns);
-    }
-
-    /// Lets the operations of quiet projects start on the runtime of `world`, which is not behind those of busy ones.
-    pub fn set_foreground(&self, world: &World) {
-        self.spawner.set_foreground(world);
     }
 
     /// Records in `report` the load of its queues, and the projects whose operations wait for long.

@@ -4,7 +4,7 @@
 //! gets its turns. The foreground runtime serves the API, so it takes only a few operations, and each only for a moment.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -25,7 +25,7 @@ const STAY_MAX: Duration = Duration::from_secs(1);
 /// Chooses the runtime of each operation's task.
 pub(super) struct Spawner {
     main: World,
-    foreground: OnceLock<World>,
+    foreground: Option<World>,
     activity: Arc<Mutex<Activity>>,
 }
 
@@ -58,17 +58,13 @@ impl Activity {
 }
 
 impl Spawner {
-    pub(super) fn new(main: &World) -> Spawner {
-        Spawner { main: main.clone(), foreground: OnceLock::new(), activity: Arc::default() }
-    }
-
-    pub(super) fn set_foreground(&self, world: &World) {
-        self.foreground.get_or_init(|| world.clone());
+    pub(super) fn new(main: &World, foreground: Option<World>) -> Spawner {
+        Spawner { main: main.clone(), foreground, activity: Arc::default() }
     }
 
     /// Runs the task of an operation. `flow` is `None` if the view does not show the operation yet.
     pub(super) fn spawn(&self, flow: Option<Flow>, work: impl Future<Output = ()> + Send + 'static) {
-        let (Some(foreground), Some(Flow::Project(project))) = (self.foreground.get(), flow) else {
+        let (Some(foreground), Some(Flow::Project(project))) = (&self.foreground, flow) else {
             return self.main.spawn("work", work);
         };
         let is_quiet = self.activity.lock().begin(self.main.now(), &project);
@@ -119,8 +115,7 @@ mod tests {
     fn long_operation_finishes_on_the_main_runtime() {
         world_sim::run(async {
             let world = world_sim::world();
-            let spawner = Spawner::new(&world);
-            spawner.set_foreground(&world);
+            let spawner = Spawner::new(&world, Some(world.clone()));
             let sleeper = world.clone();
             spawner.spawn(Some(Flow::Project("slow".into())), async move { sleeper.sleep(3 * STAY_MAX).await });
             world.sleep(2 * STAY_MAX).await;

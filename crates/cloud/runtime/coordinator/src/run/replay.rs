@@ -43,7 +43,8 @@ impl Replayer {
         let view = CompleteView::detached(&world, indexes.clone());
         let identity: Identity = "spiffe://replay/coordinator/replay".parse().expect("this is a valid identity");
         let signatures = signing::simulated::signatures(&world, identity);
-        let options = Options { owner: "replay".to_owned(), concurrent: 1024, signatures, recorder: None };
+        let options =
+            Options { owner: "replay".to_owned(), concurrent: 1024, signatures, recorder: None, foreground: None };
         let ring = Ring::new(&world, "replay");
         let coordinator = Coordinator::new(&view, &ring, &offline::peers(), &Directory::new(), workflows, options);
         Replayer { coordinator, indexes }

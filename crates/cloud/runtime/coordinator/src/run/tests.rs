@@ -29,7 +29,7 @@ const BOUND: Duration = Duration::from_secs(30);
 fn options(world: &world::World, owner: &str) -> Options {
     let identity = format!("spiffe://c/coordinator/{owner}").parse().unwrap();
     let signatures = signing::simulated::signatures(world, identity);
-    Options { owner: owner.to_owned(), concurrent: 8, signatures, recorder: None }
+    Options { owner: owner.to_owned(), concurrent: 8, signatures, recorder: None, foreground: None }
 }
 
 struct NoPeers;
