@@ -57,14 +57,14 @@ pub struct Headline {
     pub measure: &'static str,
 }
 
-pub const CLUSTER: Run = Run::new("cluster --seconds 15 --pairs 2", Subject::BothBinaries).omit(&[
+pub const CLUSTER: Run = Run::new("cluster --seconds 15 --pairs 3", Subject::BothBinaries).omit(&[
     "load generator",
     "deletes",
     "look-ups",
     "bytes from",
     "including reads",
 ]);
-const SPREAD: Run = Run::new("cluster --spread --seconds 15 --pairs 2", Subject::BothBinaries).omit(&[
+const SPREAD: Run = Run::new("cluster --spread --seconds 15 --pairs 3", Subject::BothBinaries).omit(&[
     "load generator",
     "deletes",
     "look-ups",
@@ -73,7 +73,7 @@ const SPREAD: Run = Run::new("cluster --spread --seconds 15 --pairs 2", Subject:
     "puts",
 ]);
 const ROUNDS: Run =
-    Run::new("rounds --pairs 2", Subject::BothBinaries).omit(&["last round: ", "at the end", "part of a name"]);
+    Run::new("rounds --pairs 3", Subject::BothBinaries).omit(&["last round: ", "at the end", "part of a name"]);
 const RESTART: Run = Run::new("scale --layout tenth --phase restart --pairs 1", Subject::BothBinaries).omit(&[
     "enrolment",
     "setup of",
@@ -243,7 +243,7 @@ pub const SECTIONS: &[Section] = &[
         ],
         runs: &[
             MIXED_ON_CLUSTER,
-            Run::new("mixed --nodes 50 --pairs 1", Subject::BothBinaries).omit(&["load generator", "p50"]),
+            Run::new("mixed --nodes 50 --pairs 3", Subject::BothBinaries).omit(&["load generator", "p50"]),
         ],
         is_default: true,
     },
