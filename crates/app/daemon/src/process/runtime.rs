@@ -2,8 +2,7 @@
 //!
 //! A runtime has no priorities, so a request would wait behind the steps of all running operations. A control process
 //! therefore has a second, foreground runtime for the public API and for the view, which every read waits for. The
-//! operations of quiet projects also start there, so it has the tasks that they wait for: the coordinator's watch, and the
-//! connections to agents.
+//! operations of quiet projects also start there.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -137,9 +137,7 @@ impl Coordinator {
     ) -> Arc<Coordinator> {
         let coordinator = Coordinator::new(view, ring, peers, directory, workflows, options);
         let running = Arc::clone(&coordinator);
-        // This task notices new operations, so a quiet project's would otherwise wait with it.
-        let world = coordinator.options.foreground.as_ref().unwrap_or(ring.world());
-        world.spawn("coordinator", async move { running.run().await });
+        ring.world().spawn("coordinator", async move { running.run().await });
         coordinator
     }
 

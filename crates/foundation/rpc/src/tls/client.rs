@@ -1,7 +1,7 @@
 //! Connects to the cell's processes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use http::uri::Authority;
 use http::{HeaderValue, Request, Response};
@@ -29,8 +29,6 @@ use crate::server::Server;
 /// a failure. Roles that this process runs are called without a socket.
 pub struct TlsPeers {
     world: World,
-    /// Replaces `world` for the connections to agents.
-    agent_world: OnceLock<World>,
     own: Identity,
     /// All operators of a host share its certificate, so their calls state the Unix user.
     person: Option<Arc<HeaderValue>>,
@@ -66,7 +64,6 @@ impl TlsPeers {
         config.time_provider = clock::of(world);
         Ok(Arc::new(TlsPeers {
             world: world.clone(),
-            agent_world: OnceLock::new(),
             person: (own.role == Role::Operator).then(|| Arc::new(encode_unix_user(&users::describe_current()))),
             own,
             config: Arc::new(config),
@@ -80,11 +77,6 @@ impl TlsPeers {
     /// Routes calls to `role` to `server`, within this process.
     pub fn serve_here(&self, role: Role, server: &Server) {
         self.local.lock().insert(role, server.local(self.own.clone()));
-    }
-
-    /// Runs the tasks of later connections to agents in `world`. Only the first call has an effect.
-    pub fn run_agent_connections_on(&self, world: &World) {
-        self.agent_world.get_or_init(|| world.clone());
     }
 
     fn wire(&self, target: &Target) -> Arc<dyn Wire> {
@@ -101,8 +93,7 @@ impl TlsPeers {
             Ok(endpoint) => endpoint,
             Err(why) => return Arc::new(UnreachableWire(why)),
         };
-        let world = self.agent_world.get().filter(|_| target.role == Role::Agent).unwrap_or(&self.world);
-        let connection = Arc::new(Connection::new(world, endpoint));
+        let connection = Arc::new(Connection::new(&self.world, endpoint));
         connections.insert(target, &connection);
         connection
     }

@@ -89,9 +89,6 @@ impl Base {
         let outbox = otlp::start(world, &metrics, &health, &plan.telemetry)?;
         outbox.iter().for_each(|outbox| ring.export(outbox.clone()));
         let tls = TlsPeers::new(world, own.clone(), &credentials)?;
-        let foreground = crate::process::runtime::world_on(&plan.foreground, world);
-        // A quiet project's command and its response would otherwise wait behind a flood's tasks.
-        tls.run_agent_connections_on(&foreground);
 
         // Health and liveness requests are served before any other service is ready.
         let (metrics_at, metrics_tls) = metrics::serve(world, &metrics, &plan.telemetry, plan.rpc_listen.ip()).await?;
@@ -193,7 +190,7 @@ impl Base {
         let target = Target { role, name: plan.name.clone(), endpoint: address.to_string() };
         let base = Base {
             world: world.clone(),
-            foreground,
+            foreground: crate::process::runtime::world_on(&plan.foreground, world),
             plan,
             clock,
             target,
