@@ -29,7 +29,7 @@ const CHECKPOINT_PAGES: u32 = 4096;
 const GROUP_INTERVAL: Duration = Duration::from_millis(2);
 /// The same from [`BUSY_COMMITS`] on, when the processors have other work during the pause. That holds only while enough
 /// callers run concurrently: each commits at most once in this time.
-const BUSY_GROUP_INTERVAL: Duration = Duration::from_millis(12);
+const BUSY_GROUP_INTERVAL: Duration = Duration::from_millis(10);
 const BUSY_COMMITS: usize = 32;
 /// The pause after a write lasts at most this many times as long as the write.
 const PAUSE_WRITES: u32 = 4;

@@ -313,7 +313,7 @@ fn only_small_groups_on_a_fast_disk_pause() {
     let micros = Duration::from_micros;
     assert_eq!(pause(10, micros(100)), Some(micros(400)));
     assert_eq!(pause(10, micros(1500)), Some(micros(500)));
-    assert_eq!(pause(64, micros(3000)), Some(micros(9000)));
+    assert_eq!(pause(64, micros(3000)), Some(micros(7000)));
     assert_eq!([pause(1, micros(100)), pause(200, micros(100)), pause(10, micros(5000))], [None; 3]);
 }
 

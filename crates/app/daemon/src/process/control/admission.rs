@@ -30,14 +30,18 @@ impl api_admission::Backlog for OperationBacklog {
 /// The fewest concurrent changes. Much of a store's CPU time is spent per commit, so a limit that follows latency alone
 /// settles at small commits and a low rate.
 const CHANGES_MIN: usize = 64;
-/// The same for a coordinator's turns. A boot waits for the store several times for each accepted request.
-pub(super) const TURNS_MIN: usize = 4 * CHANGES_MIN;
+/// The same on the embedded store, whose commits are cheaper. With 48, creates are 8 % faster, but a quiet project's takes
+/// half as long again during a flood: each of its steps waits for the requests that one commit has woken.
+const EMBEDDED_CHANGES_MIN: usize = 32;
+/// The fewest turns of a coordinator. A boot waits for the store several times for each accepted request.
+pub(super) const TURNS_MIN: usize = 256;
 
 /// Creates the admission control, and sizes its queue for the current limit on connections.
 pub(super) fn start(base: &Base, backlog: &Arc<Backlog>) -> Admission {
     let admission =
         Admission::new(&base.foreground, &base.report, Some(Arc::new(OperationBacklog(Arc::clone(backlog)))));
-    admission.set_changes_min(CHANGES_MIN);
+    let is_embedded = base.plan.home.cell.store.is_embedded();
+    admission.set_changes_min(if is_embedded { EMBEDDED_CHANGES_MIN } else { CHANGES_MIN });
     let sized = admission.clone();
     base.settings.follow(&base.world, move |settings| sized.set_connections_max(connections_max(settings)));
     admission
