@@ -21,6 +21,7 @@ mod load;
 mod maps;
 mod node_plan;
 mod qos;
+mod released;
 mod summaries;
 mod topics;
 mod tracked;

@@ -12,6 +12,7 @@ use proto::agent::v1 as wire;
 use super::changes::{ChangeSet, NodeName, Topic, Urgency};
 use super::history::History;
 use super::maps::{decrease, increase};
+use super::released::ReleasedAddresses;
 use super::tracked::TrackedPort;
 use crate::name::{GroupId, NetworkId, PortId, RouterId};
 
@@ -62,6 +63,7 @@ pub(super) struct Topics {
     groups: BTreeMap<GroupId, TrackedGroup>,
     /// The topics that may have entries in their history.
     recent: BTreeSet<Topic>,
+    released: ReleasedAddresses,
 }
 
 impl Topics {
@@ -134,7 +136,18 @@ impl Topics {
     ) {
         // A port that stays bound has a guest, which gains or loses access with the change.
         let stays_bound = before.and_then(TrackedPort::binding).is_some() && now.is_some_and(|now| now.node.is_some());
-        let urgency = if stays_bound { Urgency::Prompt } else { Urgency::Batched };
+        // The range of an address pair may include other running guests.
+        let had_pairs = before.is_some_and(|before| !before.profile.pairs.is_empty());
+        let urgency = if stays_bound || had_pairs { Urgency::Prompt } else { Urgency::Batched };
+        if let Some(before) = before
+            && urgency == Urgency::Batched
+            && now.is_none_or(|now| !now.is_member_like(before))
+        {
+            self.released.record(before, out.revision);
+        }
+        for group in now.map(|now| self.released.reuse(now)).unwrap_or_default() {
+            out.topic(Topic::Group(group), Urgency::Prompt);
+        }
         // The new state is counted first, so that an address that both have does not change.
         for (port, is_new) in [(now, true), (before, false)] {
             let Some(port) = port else { continue };
@@ -180,6 +193,7 @@ impl Topics {
 
     /// Drops the changes up to `revision`.
     pub(super) fn forget(&mut self, revision: u64) {
+        self.released.forget(revision);
         self.recent.retain(|topic| match topic {
             Topic::Network(id) => self.networks.get_mut(id).is_some_and(|tracked| tracked.history.forget(revision)),
             Topic::Group(id) => self.groups.get_mut(id).is_some_and(|tracked| tracked.history.forget(revision)),

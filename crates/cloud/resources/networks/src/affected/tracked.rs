@@ -20,7 +20,7 @@ pub(super) struct Profile {
     /// The domain of its host name; empty: the network's.
     pub(super) domain: String,
     /// The ranges of its allowed address pairs.
-    pairs: Vec<IpNet>,
+    pub(super) pairs: Vec<IpNet>,
     pub(super) is_enabled: bool,
     /// Whether it is a load balancer's or a subport, which sends traffic as soon as it is bound.
     pub(super) is_urgent: bool,
@@ -64,6 +64,11 @@ impl TrackedPort {
     /// Its network and node, if it is bound.
     pub(super) fn binding(&self) -> Option<(NetworkId, &NodeName)> {
         Some((self.profile.network, self.node.as_ref()?))
+    }
+
+    /// Whether both have the same addresses and groups.
+    pub(super) fn is_member_like(&self, other: &TrackedPort) -> bool {
+        self.unpack().0 == other.unpack().0 && self.profile.groups == other.profile.groups
     }
 
     /// Whether other nodes see no difference between both.

@@ -89,6 +89,53 @@ async fn address_changes_reach_only_nodes_with_a_rule() {
 }
 
 #[tokio::test]
+async fn removal_of_a_member_is_prompt_only_if_a_guest_could_pass_as_it() {
+    let (cell, me) = (cell().await, requester("p1"));
+    let (network, unrelated) = (cell.network(&me, "n").await.id, cell.network(&me, "m").await.id);
+    cell.subnet(&me, network, "10.1.0.0/24").await;
+    cell.subnet(&me, unrelated, "10.1.0.0/24").await;
+    let other_group = cell.new_security_group(&me, false).await;
+    let mut follower = cell.follower().await;
+    let create = async |network: NetworkId, groups: Option<Vec<GroupId>>| {
+        let fixed_ip = Some("10.1.0.77".parse().unwrap());
+        let (server, requests) = (GuestId::random(&cell.world), [PortRequest::Network { network, fixed_ip }]);
+        let groups = groups.unwrap_or_default();
+        let needs = ServerNeeds { node: Some("a"), groups: &groups, ..ServerNeeds::minimal(server, &requests) };
+        let mut ports = cell.cloud.decide(&me, |plan| server_ports(plan, &needs, usize::MAX)).await.unwrap();
+        ports.remove(0)
+    };
+    let delete = async |port: &Port| {
+        let server = port.server().unwrap();
+        let released = cell.cloud.read(|reader| release_ports(reader, server, usize::MAX)).await.unwrap();
+        cell.cloud.view().store().commit(released.txn).await.unwrap();
+    };
+    let member = create(network, None).await;
+    let topic = Topic::Group(member.groups[0]);
+
+    delete(&member).await;
+    let successor = create(network, None).await;
+    delete(&successor).await;
+    create(unrelated, Some(vec![other_group])).await;
+    assert_eq!(follower.next().await.topics[&topic].urgency, Urgency::Batched, "a member, and another network");
+
+    let outsider = create(network, Some(vec![other_group])).await;
+    assert_eq!(follower.next().await.topics[&topic].urgency, Urgency::Prompt);
+
+    delete(&outsider).await;
+    follower.next().await;
+    follower.tracker.forget_changes(follower.tracker.revision());
+    let member = create(network, None).await;
+    assert!(!follower.next().await.topics.contains_key(&Topic::Group(other_group)), "all nodes have that removal");
+
+    let pair = AllowedPair { address: "10.1.0.0/24".parse().unwrap(), mac: None, with_length: true };
+    let change = port::Change { allowed_pairs: Some(vec![pair]), ..port::Change::default() };
+    cell.cloud.decide(&me, |plan| port::update(plan, member.id, change.clone())).await.unwrap();
+    follower.next().await;
+    delete(&member).await;
+    assert_eq!(follower.next().await.topics[&topic].urgency, Urgency::Prompt, "its range includes other guests");
+}
+
+#[tokio::test]
 async fn new_rule_conflicts_with_deletion_and_unsharing() {
     let (cell, me, other) = (cell().await, requester("p1"), requester("p2"));
     let (mine, theirs) = (cell.new_security_group(&me, false).await, cell.new_security_group(&other, false).await);

@@ -1,10 +1,11 @@
 //! Tests of the updates that nodes receive for port locations and group members.
 
+use std::net::IpAddr;
 use std::ops::Range;
 
 use bytes::Bytes;
 use config::Document;
-use networks::{NetworkId, Networks, PortRequest, Requester, ServerNeeds, Subnet};
+use networks::{NetworkId, Networks, PortRequest, PortSecurity, Requester, ServerNeeds, Subnet};
 use node_spec::{GuestId, packed};
 use proto::agent::v1::shared_update::Subject;
 use tonic::server::{Grpc, UnaryService};
@@ -145,8 +146,12 @@ impl Cell {
             let requests = [PortRequest::Network { network: self.network, fixed_ip: None }];
             let (server, node) = (GuestId::random(&self.world), Some(node.as_str()));
             let needs = ServerNeeds { host_name: "web", node, zone: "nova", ..ServerNeeds::minimal(server, &requests) };
-            self.cloud.decide(&self.me, |plan| networks::server_ports(plan, &needs, usize::MAX)).await.unwrap();
+            self.create_ports(&needs).await;
         }
+    }
+
+    async fn create_ports(&self, needs: &ServerNeeds<'_>) -> Vec<Port> {
+        self.cloud.decide(&self.me, |plan| networks::server_ports(plan, needs, usize::MAX)).await.unwrap()
     }
 
     /// The new requests to each node, once all are due.
@@ -208,6 +213,47 @@ fn busy_wide_network_is_pushed_in_few_sweeps() {
             assert!(updates.iter().all(|(is_complete, _)| !is_complete));
             assert_eq!(updates.iter().map(|(_, size)| size).sum::<usize>(), 2 * 50, "each change is sent once");
         }
+    });
+}
+
+/// Whether a push removes `address` from a group.
+fn removes_member(request: &wire::ApplyNetworksRequest, address: IpAddr) -> bool {
+    subjects(request).into_iter().any(|subject| match subject {
+        Subject::Members(wire::MemberUpdate { removed: Some(removed), .. }) => {
+            node_spec::MemberSet::try_from(&removed).unwrap().iter().any(|range| range.addr() == address)
+        }
+        Subject::Members(_) | Subject::Locations(_) => false,
+    })
+}
+
+#[test]
+fn deleted_member_leaves_its_group_at_once_when_an_outsider_gets_its_address() {
+    world_sim::run(async {
+        let cell = Cell::start(250, Format::CURRENT).await;
+        let member = GuestId::random(&cell.world);
+        let requests = [PortRequest::Network { network: cell.network, fixed_ip: None }];
+        let needs = ServerNeeds { node: Some("n1"), ..ServerNeeds::minimal(member, &requests) };
+        let address = cell.create_ports(&needs).await[0].fixed_ips[0].address;
+        cell.requests().await;
+        let has_removal = |agent: &&Agent| agent.0.lock().requests.iter().any(|it| removes_member(it, address));
+        let count_informed = || cell.agents.0.values().filter(has_removal).count();
+
+        // Two sweeps use up the credit, so the next one is more than a second away.
+        cell.create(0..1).await;
+        cell.world.sleep(GATHER).await;
+        cell.create(0..1).await;
+        cell.world.sleep(4 * GATHER).await;
+        let released = cell.cloud.read(|reader| networks::release_ports(reader, member, usize::MAX)).await.unwrap();
+        cell.cloud.view().store().commit(released.txn).await.unwrap();
+        cell.world.sleep(2 * GATHER).await;
+        assert_eq!(count_informed(), 0, "the deletion waits for a sweep");
+
+        let requests = [PortRequest::Network { network: cell.network, fixed_ip: Some(address) }];
+        let security = [PortSecurity { is_enabled: true, groups: Vec::new() }];
+        let outsider = ServerNeeds::minimal(GuestId::random(&cell.world), &requests);
+        cell.create_ports(&ServerNeeds { node: Some("n0"), security: &security, ..outsider }).await;
+        cell.world.sleep(2 * GATHER).await;
+        assert_eq!(count_informed(), 250, "on the outsider's node and on all others");
     });
 }
 
