@@ -202,10 +202,11 @@ COMPUTE = [
             "forceDelete": None,
         },
     ),
+    *actions("/servers/{deleted}", {"restore": None}),
     *actions(
         "/servers/{ACTIVE}",
         {
-            **dict.fromkeys(["injectNetworkInfo", "migrate", "restore", "trigger_crash_dump"]),
+            **dict.fromkeys(["injectNetworkInfo", "migrate", "trigger_crash_dump"]),
             "changePassword": {"adminPass": "secret"},
             "createBackup": {"name": "backup", "backup_type": "daily", "rotation": 1},
             "createImage": {"name": "image"},

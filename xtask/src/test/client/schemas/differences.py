@@ -41,6 +41,7 @@ DIFFERENCES = {
             "Tempest compares 2.2 to 2.9 with 2.14 as strings",
             since=2,
         ),
+        Difference(r"/mainstay-protection: has no checked response", "Nova lacks this route, and the gate tests it"),
         Difference(r'rxtx_factor = "0" is refused', "Nova's handler also needs a positive factor"),
         Difference(r"hosts_not_run: str violates format uuid", "Nova's schema is wrong: Nova also lists host names"),
         Difference(

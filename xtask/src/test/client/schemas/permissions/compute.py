@@ -122,6 +122,8 @@ PROBES = [
         probe(f"GET /flavors/{it}", "os-flavor-extra-specs:index", shows='"extra_specs"')
         for it in ("{flavor}", "detail")
     ),
+    probe("GET /servers/{server}/mainstay-protection", "", base="servers:show"),
+    action("ACTIVE", "", {"restore": None}, fails_with=409),
     probe("GET /servers?all_tenants=1", "servers:index:get_all_tenants"),
     probe("GET /servers/detail?all_tenants=1", "servers:detail:get_all_tenants"),
     probe(
