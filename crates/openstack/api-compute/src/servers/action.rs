@@ -176,7 +176,7 @@ fn permit(caller: &Caller, verb: &str) -> Result<(), Fault> {
     match verb {
         "os-resetState" => common::admin(caller, "os_compute_api:os-admin-actions:reset_state"),
         "createImage" | "os-getConsoleOutput" | "addSecurityGroup" | "removeSecurityGroup" => common::member(caller),
-        "addFloatingIp" | "removeFloatingIp" | "addFixedIp" | "removeFixedIp" => common::member(caller),
+        "addFloatingIp" | "removeFloatingIp" | "addFixedIp" | "removeFixedIp" | "restore" => common::member(caller),
         "rebuild" | "resize" | "confirmResize" | "revertResize" | "suspend" | "resume" | "rescue" | "unrescue"
         | "shelve" | "shelveOffload" | "unshelve" | "createBackup" | "createSnapshot" | "changePassword" => {
             common::member(caller)
