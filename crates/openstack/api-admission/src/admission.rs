@@ -13,7 +13,7 @@ use crate::backlog::Backlog;
 use crate::cost::Usage;
 use crate::flow::{Class, Flow};
 use crate::lane::LaneKey;
-use crate::pool;
+use crate::pool::{self, MinimumSlots};
 use crate::refusal::{self, CAPACITY_LIMIT, Cause, Refusal, SHARE_LIMIT};
 use crate::retry::RetryState;
 use crate::scheduler::{Decision, Rejection, Scheduler};
@@ -79,8 +79,8 @@ impl Admission {
     }
 
     /// Sets the fewest slots for changes.
-    pub fn set_changes_min(&self, changes: usize) {
-        self.update(|scheduler, now| scheduler.set_changes_min(now, changes));
+    pub fn set_changes_min(&self, min: MinimumSlots) {
+        self.update(|scheduler, now| scheduler.set_changes_min(now, min));
     }
 
     /// Waits until the request may start. Dropping the future removes the request from the queue.

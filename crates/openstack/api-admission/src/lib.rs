@@ -23,5 +23,6 @@ pub use admission::{Admission, Ticket};
 pub use backlog::Backlog;
 pub use cost::Usage;
 pub use flow::{Class, Flow};
+pub use pool::MinimumSlots;
 pub use refusal::{Cause, Refusal};
 pub use retry::RetryState;

@@ -58,8 +58,18 @@ pub(crate) fn index_of(class: Class) -> usize {
     }
 }
 
+/// The fewest slots of a pool, whatever its latency.
+#[derive(Clone, Copy, Debug)]
+pub struct MinimumSlots {
+    /// While at most this many requests wait.
+    pub usual: usize,
+    /// While more wait. Fewer slots then shorten the requests of quiet senders.
+    pub flooded: usize,
+}
+
 pub(crate) struct Pool {
     pub(crate) limit: AdaptiveLimit,
+    pub(crate) min: MinimumSlots,
     /// One item for each queued request. It orders the lanes, and each lane orders its own requests.
     pub(crate) queue: FairQueue<Arc<LaneKey>, ()>,
     /// The ordinary slots in use.
@@ -78,6 +88,7 @@ impl Pool {
     pub(crate) fn all() -> [Pool; POOLS] {
         [READS, CHANGES, PASSWORDS].map(|settings| Pool {
             limit: AdaptiveLimit::new(settings),
+            min: MinimumSlots { usual: settings.min, flooded: settings.min },
             queue: FairQueue::default(),
             running: 0,
             reserved: 0,
@@ -85,6 +96,12 @@ impl Pool {
             last_probe: Mono::START,
             last_progress: Mono::START,
         })
+    }
+
+    /// Applies the minimum for the current queue. The limit falls to a lower one only if the latency demands it.
+    pub(crate) fn update_min(&mut self) {
+        let MinimumSlots { usual, flooded } = self.min;
+        self.limit.set_min(if self.queue.len() > usual { flooded } else { usual });
     }
 
     pub(crate) fn has_slot(&self) -> bool {

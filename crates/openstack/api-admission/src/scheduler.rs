@@ -13,7 +13,7 @@ use crate::backlog::Backlog;
 use crate::cost::{self, Usage};
 use crate::flow::Class;
 use crate::lane::{BURST_MAX, Lane, LaneKey, QUEUED_MAX};
-use crate::pool::{self, CHANGE_POOL, POOLS, Pool, RESERVE_SLOTS};
+use crate::pool::{self, CHANGE_POOL, MinimumSlots, POOLS, Pool, RESERVE_SLOTS};
 use crate::refusal::Cause;
 
 /// The longest wait in the queue. It leaves a request a third of its deadline.
@@ -114,8 +114,8 @@ impl<W> Scheduler<W> {
         self.gate.capacity = (connections / 2).max(CAPACITY_MIN);
     }
 
-    pub(crate) fn set_changes_min(&mut self, now: Mono, changes: usize) {
-        self.pools[CHANGE_POOL].limit.set_min(changes);
+    pub(crate) fn set_changes_min(&mut self, now: Mono, min: MinimumSlots) {
+        self.pools[CHANGE_POOL].min = min;
         self.dispatch(now, CHANGE_POOL);
     }
 
@@ -248,6 +248,7 @@ impl<W> Scheduler<W> {
     /// Gives the free slots of a pool to queued requests.
     fn dispatch(&mut self, now: Mono, index: usize) {
         let pool = &mut self.pools[index];
+        pool.update_min();
         while pool.has_slot() {
             let (lanes, gate) = (&self.lanes, &self.gate);
             let next = pool.queue.pop_where(|key, _| lanes.get(key).is_some_and(|lane| gate.is_open(key, lane)));

@@ -1,6 +1,6 @@
 //! Single rules of the scheduler and its shell.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,8 +13,9 @@ use world::Mono;
 
 use super::project;
 use crate::lane::{BURST_MAX, LaneKey, QUEUED_MAX};
+use crate::pool::CHANGE_POOL;
 use crate::scheduler::{Scheduler, WAIT_MAX};
-use crate::{Admission, Backlog, Cause, Class, Flow, RetryState, Ticket, Usage};
+use crate::{Admission, Backlog, Cause, Class, Flow, MinimumSlots, RetryState, Ticket, Usage};
 
 /// The starts of each lane among 2,000, when all lanes always have requests waiting and end with their usage.
 fn starts(lanes: &[(Flow, Class, Usage)]) -> Vec<usize> {
@@ -133,11 +134,49 @@ fn only_frequent_reads_yield() {
     });
 }
 
+/// The median slots of changes for `clients` in a closed loop, whose latency is proportional to their concurrency.
+fn measure_change_slots(min: MinimumSlots, clients: usize) -> u64 {
+    let (mut scheduler, mut now) = (Scheduler::<u64>::new(None), Mono::START);
+    scheduler.set_changes_min(now, min);
+    let key = Arc::new(LaneKey { class: Class::Change, flow: project("a") });
+    let usage = Usage { succeeded: true, ..Usage::default() };
+    let (mut pending, mut running, mut limits) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let mut next_id = 0;
+    for _ in 0..400 {
+        while pending.len() < clients {
+            let mut is_queued = false;
+            let id = scheduler.arrive(now, &key, || {
+                is_queued = true;
+                next_id
+            });
+            next_id = id + 1;
+            pending.insert(id);
+            running.extend((!is_queued).then_some(id));
+        }
+        now = now + Duration::from_millis(running.len() as u64);
+        for id in std::mem::take(&mut running) {
+            scheduler.leave(now, id, usage);
+            pending.remove(&id);
+        }
+        running.extend(scheduler.decided.drain(..).map(|(id, decision)| decision.map(|_| id).unwrap()));
+        limits.push(scheduler.load(CHANGE_POOL).limit);
+    }
+    limits.sort_unstable();
+    limits[limits.len() / 2]
+}
+
+#[test]
+fn flood_of_changes_gets_fewer_slots() {
+    let min = MinimumSlots { usual: 64, flooded: 32 };
+    let [busy, flooded] = [64, 250].map(|clients| measure_change_slots(min, clients));
+    assert!(busy >= 64 && (32..64).contains(&flooded), "{busy} and {flooded}");
+}
+
 #[test]
 fn slow_changes_keep_their_minimum_of_slots() {
     world_sim::run(async {
         let admission = admission(None);
-        admission.set_changes_min(32);
+        admission.set_changes_min(MinimumSlots { usual: 32, flooded: 32 });
         for round in 1..20 {
             let tickets = take_slots(&admission, &project("a"), Class::Change, false);
             assert!(tickets.len() >= 32, "{} in round {round}", tickets.len());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api_admission::Admission;
+use api_admission::{Admission, MinimumSlots};
 use async_trait::async_trait;
 use dispatch::backlog::Backlog;
 
@@ -30,9 +30,9 @@ impl api_admission::Backlog for OperationBacklog {
 /// The fewest concurrent changes. Much of a store's CPU time is spent per commit, so a limit that follows latency alone
 /// settles at small commits and a low rate.
 const CHANGES_MIN: usize = 64;
-/// The same on the embedded store, whose commits are cheaper. With 48, creates are 8 % faster, but a quiet project's takes
-/// half as long again during a flood: each of its steps waits for the requests that one commit has woken.
-const EMBEDDED_CHANGES_MIN: usize = 32;
+/// The same during a flood on the embedded store, whose commits are cheaper. Each step of a quiet project's boot waits for
+/// the requests that one commit has woken, so it would otherwise take twice as long.
+const EMBEDDED_FLOOD_CHANGES_MIN: usize = 32;
 /// The fewest turns of a coordinator. A boot waits for the store several times for each accepted request.
 pub(super) const TURNS_MIN: usize = 256;
 
@@ -41,7 +41,8 @@ pub(super) fn start(base: &Base, backlog: &Arc<Backlog>) -> Admission {
     let admission =
         Admission::new(&base.foreground, &base.report, Some(Arc::new(OperationBacklog(Arc::clone(backlog)))));
     let is_embedded = base.plan.home.cell.store.is_embedded();
-    admission.set_changes_min(if is_embedded { EMBEDDED_CHANGES_MIN } else { CHANGES_MIN });
+    let flooded = if is_embedded { EMBEDDED_FLOOD_CHANGES_MIN } else { CHANGES_MIN };
+    admission.set_changes_min(MinimumSlots { usual: CHANGES_MIN, flooded });
     let sized = admission.clone();
     base.settings.follow(&base.world, move |settings| sized.set_connections_max(connections_max(settings)));
     admission
