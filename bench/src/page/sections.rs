@@ -349,8 +349,9 @@ pub const SECTIONS: &[Section] = &[
         name: "full-size",
         title: "The full size",
         method: &[
-            "5,000 fake nodes and 500,000 servers in 20,000 projects need up to an hour and 19 GB of memory. They",
-            "are measured only with `--page --section full-size`.",
+            "5,000 fake nodes and 500,000 servers in 20,000 projects need up to an hour, and more than 23 GiB of",
+            "memory, half of it for the agents. They are measured only with `--page --section full-size`.",
+            "[Sizing](../operator/sizing.md#size-of-a-cell) gives the largest cell that was tested.",
         ],
         runs: &[Run::new("scale --layout full --phase lists,idle,restart --restarts 1", Subject::Binary)
             .omit(&["setup of", "CPU per create"])],
