@@ -89,7 +89,7 @@ async fn address_changes_reach_only_nodes_with_a_rule() {
 }
 
 #[tokio::test]
-async fn removal_of_a_member_is_prompt_only_if_a_guest_could_pass_as_it() {
+async fn removal_is_prompt_only_if_a_guest_could_pass_as_the_member() {
     let (cell, me) = (cell().await, requester("p1"));
     let (network, unrelated) = (cell.network(&me, "n").await.id, cell.network(&me, "m").await.id);
     cell.subnet(&me, network, "10.1.0.0/24").await;

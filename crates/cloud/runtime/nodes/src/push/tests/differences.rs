@@ -227,7 +227,7 @@ fn removes_member(request: &wire::ApplyNetworksRequest, address: IpAddr) -> bool
 }
 
 #[test]
-fn deleted_member_leaves_its_group_at_once_when_an_outsider_gets_its_address() {
+fn reuse_of_an_address_removes_its_deleted_member_at_once() {
     world_sim::run(async {
         let cell = Cell::start(250, Format::CURRENT).await;
         let member = GuestId::random(&cell.world);
