@@ -105,6 +105,8 @@ pub(crate) struct Cluster {
     failovers: AtomicUsize,
     /// The writes that etcd has refused for lack of space.
     pub(crate) space_refusals: AtomicUsize,
+    /// The rounds in which no member has answered.
+    pub(crate) transient_failures: AtomicUsize,
     user: Option<User>,
     token: Mutex<Option<String>>,
 }
@@ -141,6 +143,7 @@ impl Cluster {
             #[cfg(test)]
             failovers: AtomicUsize::new(0),
             space_refusals: AtomicUsize::new(0),
+            transient_failures: AtomicUsize::new(0),
             user,
             token: Mutex::default(),
         }
@@ -314,6 +317,9 @@ impl Cluster {
         let mut identity = first;
         loop {
             let answer = self.round_as(identity, job).await;
+            if matches!(answer, Err(CallError::NotSent(_) | CallError::Lost(_))) {
+                self.transient_failures.fetch_add(1, Ordering::Relaxed);
+            }
             let is_denied = answer.as_ref().is_err_and(CallError::is_denial);
             if is_denied && other != first {
                 // The certificate may be replaced before the next attempt.
@@ -436,7 +442,7 @@ impl Cluster {
             Err(_) => {
                 // Other calls to this member will not be answered either, and a watch would not notice.
                 member.abort(&connection).await;
-                Err(Status::deadline_exceeded(format!("{} did not answer in time", member.endpoint)))
+                Err(Status::deadline_exceeded("the member did not answer in time"))
             }
         }
     }

@@ -70,6 +70,11 @@ impl EtcdStore {
         self.reader.etcd.space_refusals.load(Ordering::Relaxed)
     }
 
+    /// How often etcd has left a call of this store unanswered, for example while it was slow or had no leader.
+    pub fn count_transient_failures(&self) -> usize {
+        self.reader.etcd.transient_failures.load(Ordering::Relaxed)
+    }
+
     /// Measures one member. `None` if etcd cannot be queried: some releases answer only root.
     pub async fn space(&self) -> Option<EtcdSpace> {
         let ask = |call: Call| -> BoxFuture<'static, Result<StatusResponse, Status>> {

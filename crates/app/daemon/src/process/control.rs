@@ -435,8 +435,9 @@ async fn start_with_store(base: Base) -> anyhow::Result<RunningControl> {
     if let Some(listen) = process.base.plan.join_listen {
         process.base.accept_joins(listen, &join_server).await?;
     }
-    // A new cell exists in its store only from this point.
-    store_check::note(&process.base.plan.home, &*store).await?;
+    // A new cell exists in its store only from this point. The view includes this process's commits, and unlike a read
+    // of the store it cannot time out while all nodes reconnect.
+    store_check::note(&process.base.plan.home, view.revision())?;
     process.base.announce(api.as_deref())?;
     let Process { base, view, audit, .. } = process;
     Ok(RunningControl { base, api, view: Some(view), audit: Some(audit), engine, stop, api_ended })

@@ -17,7 +17,7 @@ pub async fn admit(home: &Home, store: &dyn Store) -> anyhow::Result<()> {
     } else {
         "no cell can run on this store"
     })?;
-    if !note(home, store).await? && home.noted_generation()?.is_some() {
+    if !note(home, store.head().await?)? && home.noted_generation()?.is_some() {
         bail!(
             "the store of this cell ({}) is empty, and held the cell before. Restore it from a backup, with `mainstay \
              restore --from DESTINATION` (docs/operator/recovery.md)",
@@ -45,10 +45,9 @@ pub async fn mark_if_new(world: &World, store: &dyn Store) -> anyhow::Result<()>
     }
 }
 
-/// Records the generation of `store` in `home`. This marks that the home has seen the cell, and ensures that a later
-/// restore gets a higher generation. Returns `false` if the store is empty.
-pub async fn note(home: &Home, store: &dyn Store) -> anyhow::Result<bool> {
-    let head = store.head().await?;
+/// Records the generation of the store at `head` in `home`. This marks that the home has seen the cell, and ensures that
+/// a later restore gets a higher generation. Returns `false` if the store is empty.
+pub fn note(home: &Home, head: Revision) -> anyhow::Result<bool> {
     let holds_something = head > Revision::first_of(head.generation());
     if holds_something {
         home.note_generation(head.generation())?;
@@ -75,7 +74,7 @@ mod tests {
         let mut txn = store::Txn::new();
         txn.create(Key::from("a"), "");
         store.commit(txn).await.unwrap();
-        assert!(note(&home, &store).await.unwrap());
+        assert!(note(&home, store.head().await.unwrap()).unwrap());
         let refused = admit(&home, &store::memory::open(&world)).await.unwrap_err().to_string();
         assert!(refused.contains("mainstay restore"), "{refused}");
         admit(&home, &store).await.unwrap();

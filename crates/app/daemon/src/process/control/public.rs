@@ -34,7 +34,7 @@ use crate::process::request_metrics::Observer;
 
 /// Threads that hash passwords.
 const PASSWORD_THREADS: usize = 2;
-/// The pause between attempts to create the default resources in a full etcd.
+/// The pause between attempts to create the default resources in a full or slow etcd.
 const SEED_RETRY: Duration = Duration::from_secs(2);
 
 /// The running public API.
@@ -82,14 +82,19 @@ impl Public {
     /// Creates the cell's default resources and client files, and applies for the virtual IP, once the view is loaded.
     pub(super) async fn seed_defaults(&self, process: &Process, etcd: Option<&EtcdStore>) -> anyhow::Result<()> {
         let count_refusals = || etcd.map_or(0, EtcdStore::count_space_refusals);
+        let count_failures = || etcd.map_or(0, EtcdStore::count_transient_failures);
         loop {
             let refusals = count_refusals();
+            let failures = count_failures();
             match seed::seed(process, &self.identity, &process.networks, &self.images).await {
                 Ok(()) => break,
                 // The API serves reads meanwhile, which an exit would end.
                 Err(error) if count_refusals() > refusals => {
                     tracing::error!("{error:#}; waiting for `mainstay quorum defrag` to clear etcd's alarm NOSPACE");
                 }
+                // The nodes reconnect now, and their load may delay a call beyond its timeout. A restart would meet the
+                // same load again.
+                Err(error) if count_failures() > failures => tracing::warn!("{error:#}; waiting for etcd"),
                 Err(error) => return Err(error),
             }
             process.base.world.sleep(SEED_RETRY).await;

@@ -46,7 +46,7 @@ pub(super) async fn seed(
         return Ok(());
     }
     servers::bootstrap(&process.view).await.context("cannot set up flavors")?;
-    let project = admin_project(identity).await?;
+    let project = admin_project(identity).await.context("cannot find the project admin")?;
     shared_network(process, networks, &project).await.context("cannot set up the shared network")?;
     image(process, images, &project).await.context("cannot set up the image tiny")
 }
@@ -56,7 +56,7 @@ async fn admin_project(identity: &Arc<Identity>) -> anyhow::Result<ProjectId> {
     // The manager of another domain may create a project with the same name.
     let admin =
         projects.into_iter().find(|project| identity::privilege::is_bootstrap_name(&project.domain, &project.name));
-    Ok(admin.context("the project admin was removed")?.id)
+    Ok(admin.context("it was removed")?.id)
 }
 
 /// The network's ranges are chosen once, at the cell's first start, avoiding all ranges that this machine has routes
