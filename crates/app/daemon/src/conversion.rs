@@ -38,8 +38,11 @@ pub struct OldClusterError(Format);
 
 /// The level of the cell in `store`, if it needs a conversion.
 async fn find_old_level(store: &dyn Store) -> anyhow::Result<Option<Format>> {
-    // Before the mark is read: another process may be creating the cell, and writes its mark first.
-    let has_records = !store.range(&KeyRange::all(), 1).await?.entries.is_empty();
+    // etcd scans all keys of a range, whatever the limit. In a large cell that outlasts the timeout, so only a store
+    // without a mark is listed.
+    let is_marked = Mark::of(store).await?.is_some();
+    let has_records = is_marked || !store.range(&KeyRange::all(), 1).await?.entries.is_empty();
+    // The mark is read again: another process may be creating the cell, and writes its mark first.
     let level = match Mark::of(store).await? {
         Some((mark, _)) => (mark.state == State::Complete).then_some(mark.format),
         None => has_records.then_some(Format::V2),
@@ -122,3 +125,6 @@ async fn save_copy(header: &Header, mut records: Box<dyn Snapshot>, path: &Path)
     fs::rename(&part, path)?;
     Ok(File::open(path.parent().context("it has no directory")?)?.sync_all()?)
 }
+
+#[cfg(test)]
+mod tests;
