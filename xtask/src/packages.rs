@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail};
 
 use crate::run;
-use crate::{cloud_image, debian_vm, host_image, paths, qemu};
+use crate::{cloud_image, debian_vm, host_image, paths, python, qemu};
 
 /// Packages for running a cell with guests and booting its first server.
 const CELL: &[&str] = &[
@@ -151,7 +151,7 @@ pub(crate) fn for_takeover() -> anyhow::Result<()> {
     mask_rabbitmq()?;
     mask_services("slapd", &["slapd"])?;
     let servers = ["ceph-mgr", "haproxy", "mariadb-server-core", "rabbitmq-server", "slapd"];
-    let clients = ["ethtool", "iputils-ping", "mariadb-client-core", "openssl"];
+    let clients = ["ethtool", "iputils-ping", "mariadb-client-core", "openssl", "python3-venv"];
     install(CEPH.iter().copied().chain(servers).chain(clients).collect())
 }
 
@@ -229,31 +229,14 @@ pub(crate) fn for_browsers() -> anyhow::Result<()> {
     install(BROWSERS.iter().copied().collect())
 }
 
-/// Installs Python with virtual environments, unless it is installed by other means.
-pub(crate) fn for_python() -> anyhow::Result<()> {
-    if run::succeeds(run::command("python3").args(["-c", "import ensurepip, venv"])) {
-        return Ok(());
-    }
-    install(["python3", "python3-venv"].into())
-}
-
 /// Installs the linter for Lua.
 pub(crate) fn for_lua() -> anyhow::Result<()> {
     install(["lua-check"].into())
 }
 
-/// Installs Node.js and npm, unless they are installed by other means. They only launch the locked native tools, so
-/// their version does not affect the results.
-pub(crate) fn for_typescript() -> anyhow::Result<()> {
-    if run::succeeds(run::command("npm").arg("--version")) {
-        return Ok(());
-    }
-    install(["nodejs", "npm"].into())
-}
-
 /// Installs the packages for `cargo xtask test`.
 pub(crate) fn for_tests() -> anyhow::Result<()> {
-    for_python()?;
+    python::check_version()?;
     install(CELL.iter().chain(guest_image::PACKAGES).chain(TESTS).copied().collect())
 }
 

@@ -18,6 +18,9 @@ const WEB: &str = "crates/openstack/api-console/web";
 /// The output of its build, which the binary embeds.
 const ASSETS: &str = "crates/openstack/api-console/assets";
 const PYTHON_SETTINGS: &str = "pyproject.toml";
+/// The directories of the scripts that Debian's Python runs, and its version in Debian 12.
+const DEBIAN_SCRIPTS: [&str; 2] = ["crates/node/node-storage/src/ceph", "xtask/src/test/client/takeover"];
+const DEBIAN_PYTHON_VERSION: &str = "3.11";
 const TYPESCRIPT: &[&str] = &["ts", "tsx", "mts", "cts"];
 const JAVASCRIPT: &[&str] = &["js", "jsx", "mjs", "cjs"];
 
@@ -38,6 +41,9 @@ pub(crate) fn check_python() -> anyhow::Result<()> {
         let mut mypy = run::command(tools.join("mypy"));
         mypy.env("MYPYPATH", std::env::join_paths([dir, Path::new(python::SUITE_SCRIPTS)])?);
         mypy.env("MYPY_CACHE_DIR", paths::target().join("tools/mypy-cache"));
+        if DEBIAN_SCRIPTS.iter().any(|scripts| dir.starts_with(scripts)) {
+            mypy.args(["--python-version", DEBIAN_PYTHON_VERSION]);
+        }
         mypy.args(["--config-file", PYTHON_SETTINGS, "--no-error-summary"]).args(modules);
         ensure!(mypy.status()?.success(), "mypy has found problems in {}", dir.display());
     }
@@ -99,15 +105,25 @@ pub(crate) fn fix() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Installs the console's locked npm packages, and Node.js if it is missing.
+/// Installs the console's locked npm packages.
 pub(crate) fn install_node_modules() -> anyhow::Result<()> {
-    packages::for_typescript()?;
+    check_node_version()?;
     let web = paths::root().join(WEB);
     // With the manifest among the pins, npm gets to refuse one that disagrees with the lock file.
     let pins = fs::read_to_string(web.join("package.json"))? + &fs::read_to_string(web.join("package-lock.json"))?;
     cache::install_at(&web.join("node_modules"), "node_modules", &pins, &|_| {
         run::check(&mut npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"]))
     })
+}
+
+/// Fails if Node.js is missing, or older than `engines` in the console's `package.json` allows.
+fn check_node_version() -> anyhow::Result<()> {
+    let manifest: serde_json::Value = serde_json::from_slice(&fs::read(paths::root().join(WEB).join("package.json"))?)?;
+    let range = manifest["engines"]["node"].as_str().context("package.json names no version of Node.js")?;
+    let script = format!("process.exitCode = parseInt(process.versions.node) {range} ? 0 : 1");
+    let is_current = run::succeeds(run::command("node").args(["--eval", &script]));
+    ensure!(is_current, "the console's checks need Node.js {range} as `node` in PATH");
+    Ok(())
 }
 
 fn python_files(sources: &Sources) -> Vec<&str> {

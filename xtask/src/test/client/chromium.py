@@ -4,14 +4,11 @@ import os
 import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TypeVar
 
 from selenium import webdriver
 from selenium.common.exceptions import StaleElementReferenceException
 
 from processes import wait_for
-
-Found = TypeVar("Found")
 
 AT_ONCE = 15
 FLAGS = (
@@ -35,7 +32,7 @@ def start(downloads: Path, flags: Iterable[str] = ()) -> webdriver.Chrome:
     return webdriver.Chrome(options=options, service=webdriver.ChromeService(program("chromedriver")))
 
 
-def until(description: str, found: Callable[[], Found | None], seconds: float = AT_ONCE) -> Found:
+def until[Found](description: str, found: Callable[[], Found | None], seconds: float = AT_ONCE) -> Found:
     """Waits for something to be found on a page that may be changing."""
     return wait_for(description, found, seconds, ignored=(StaleElementReferenceException,))
 

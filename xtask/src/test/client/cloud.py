@@ -19,7 +19,7 @@ KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB2n2Xq0m1o0cS0Gm8kq9mXz3n0t8m1Yb5c1p
 class Api:
     """One user's token, and one connection."""
 
-    def __init__(self, cloud: "Cloud", user: str, password: str, project: str) -> None:
+    def __init__(self, cloud: Cloud, user: str, password: str, project: str) -> None:
         self.cloud, self.name, self.token = cloud, user, ""
         self.connection = Connection(cloud.url, cloud.ca)
         token = self("POST", "/identity/v3/auth/tokens", {"auth": build_login(user, password, project)})["token"]

@@ -7,14 +7,14 @@ use std::path::{Path, PathBuf};
 use super::cell;
 use crate::run::prepend_path;
 use crate::test::suites::read_seed;
-use crate::{isolation, packages, paths, programs, python, run};
+use crate::{isolation, paths, programs, python, run};
 
 /// The faults of the long suite, for each release of etcd.
 const FAULTS: u32 = 100;
 
 /// Installs the current etcd.
 pub(in crate::test) fn prepare() -> anyhow::Result<()> {
-    packages::for_python()?;
+    python::check_version()?;
     programs::current_etcd().map(drop)
 }
 

@@ -6,7 +6,7 @@ use super::long::{self, install_python};
 use super::selection::Tests;
 use super::{Suite, read_seed};
 use crate::test::client;
-use crate::{build, integrity, outages, packages, programs, qemu, run, upgrade};
+use crate::{build, integrity, outages, packages, programs, python, qemu, run, upgrade};
 
 /// The cases of the sweep: one workflow each of servers, volumes and migration.
 const SWEEP_CASES: &str = "boot,attach,resize,undo-purge";
@@ -38,14 +38,14 @@ pub(super) const CHECKS: &[Suite] = &[
         name: "combinations",
         description: "a short random walk on fake nodes, and one under QEMU",
         files: &["xtask/src/test/client"],
-        prepare: packages::for_python,
+        prepare: python::check_version,
         run: client::combinations::run_sample,
     },
     Suite {
         name: "consistency",
         description: "each fault once in a cluster of three on etcd, with a history checker",
         files: &["xtask/src/test/client"],
-        prepare: packages::for_python,
+        prepare: python::check_version,
         run: client::consistency::run_sample,
     },
     Suite {

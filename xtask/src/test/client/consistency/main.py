@@ -133,7 +133,7 @@ def main() -> None:
         try:
             current.inject(faults, options.seed)
             current.audit()
-        except (Exception, KeyboardInterrupt):
+        except Exception, KeyboardInterrupt:
             # The history may explain why the cell is stuck.
             print(": aborted")
             current.failures.append(traceback.format_exc())

@@ -34,7 +34,7 @@ class Browser:
         self.driver = chromium.start(downloads)
         self.driver.set_page_load_timeout(WITHIN)
 
-    def __enter__(self) -> "Browser":
+    def __enter__(self) -> Browser:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -8,14 +8,13 @@ import re
 import subprocess
 import urllib.parse
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from cell_lab import read_openrc
 from originals import Json, Version, text
 from processes import wait_for
 from web import Connection, build_login
 
-Found = TypeVar("Found")
 # Aggregates, migrations and early hypervisors have numbers.
 Id = str | int
 # Creates a resource, and returns the value that stands for it in requests.
@@ -158,7 +157,7 @@ class Cloud:
             self.ok("network", f"DELETE /ports/{port['id']}")
 
 
-def wait(subject: str, check: Callable[[], Found | None]) -> Found:
+def wait[Found](subject: str, check: Callable[[], Found | None]) -> Found:
     """The first true result of `check`."""
     return wait_for(subject, check, WAIT_SECONDS, ignored=())
 

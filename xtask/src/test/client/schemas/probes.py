@@ -104,7 +104,7 @@ def is_reference(body: Any, path: Path) -> bool:
     """Whether `body` names a fixture at `path`."""
     try:
         value = functools.reduce(operator.getitem, path, body)
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         return False
     return isinstance(value, str) and value.startswith("{") and value != "{unique}"
 

@@ -74,7 +74,7 @@ async function listen(wanted: AbortSignal): Promise<boolean> {
 }
 
 async function follow(wanted: AbortSignal): Promise<void> {
-  for (let failures = 0; ; ) {
+  for (let failures = 0; ;) {
     failures = (await listen(wanted)) ? 0 : failures + 1;
     if (wanted.aborted) return;
     eventLog.value = { ...eventLog.value, hasGaps: true };

@@ -46,7 +46,7 @@ class Resource:
             "network", scope.fill(self.collection), self.kind, scope.fill(self.attributes)
         )
 
-    def vary(self, name: str, attributes: Json, target: Json) -> "Resource":
+    def vary(self, name: str, attributes: Json, target: Json) -> Resource:
         return dataclasses.replace(self, name=name, attributes=self.attributes | attributes, target=target)
 
     def probe(self, line: str, verb: str, attributes: Json | None = None, **more: Any) -> Probe:
