@@ -15,5 +15,5 @@ jobs:
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - run: cargo xtask advisories

@@ -8,7 +8,7 @@ jobs:
   artefacts:
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
     # The environment holds the secret.
     environment: release
     timeout-minutes: 120

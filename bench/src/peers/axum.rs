@@ -56,7 +56,7 @@ pub async fn serve(dir: &Path) -> anyhow::Result<SocketAddr> {
     let own = Pem::read(dir, "public")?.own;
     let chain = CertificateDer::pem_slice_iter(own.certificate_pem.as_bytes()).collect::<Result<_, _>>()?;
     let key = PrivateKeyDer::from_pem_slice(own.key_pem.as_bytes())?;
-    let mut tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    let mut tls = ServerConfig::builder_with_provider(rpc::tls::provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_single_cert(chain, key)?;

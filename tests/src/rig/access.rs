@@ -52,7 +52,7 @@ fn probe(
     let key = PrivateKeyDer::from_pem_file(pki.join(own).with_extension("key")).expect("a key");
     let mut roots = RootCertStore::empty();
     roots.add(certificate(authority).expect("a certificate")).expect("an authority");
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = rpc::tls::provider();
     let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let tls = tls.expect("ring speaks TLS 1.2 and 1.3").with_root_certificates(roots);
     let tls = tls

@@ -18,7 +18,7 @@ const WITHIN: Duration = Duration::from_secs(60);
 fn client(dir: &Path, credential: Option<(String, String)>) -> Arc<ClientConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(dir.join("mainstay-ca.crt")).expect("the CA")).expect("a root");
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(rpc::tls::provider());
     let builder = builder.with_safe_default_protocol_versions().expect("TLS").with_root_certificates(roots);
     let Some((certificate, key)) = credential else { return Arc::new(builder.with_no_client_auth()) };
     let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).expect("a certificate");

@@ -21,7 +21,7 @@ pub(super) fn encode(offset: u64, number: u64) -> [u8; BYTES] {
     }
     block[..8].copy_from_slice(&number.to_le_bytes());
     let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ offset;
-    for word in block[8..].chunks_exact_mut(8) {
+    for word in block[8..].as_chunks_mut::<8>().0 {
         // Xorshift, which is cheap under emulation.
         state ^= state << 13;
         state ^= state >> 7;

@@ -147,7 +147,7 @@ impl FileSystem {
             match request.opcode {
                 FORGET => self.forget(request.inode, request.body.read_u64(0)),
                 BATCH_FORGET => {
-                    for entry in request.body.0[8..].chunks_exact(16).map(Fields) {
+                    for entry in request.body.0[8..].as_chunks::<16>().0.iter().map(|entry| Fields(entry)) {
                         self.forget(entry.read_u64(0), entry.read_u64(8));
                     }
                 }

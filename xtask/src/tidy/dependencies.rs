@@ -28,24 +28,26 @@ const OTHERWISE_LICENSED: &[Exception] =
 
 /// Crates that are built in two versions, because two of our dependencies require different ones.
 const TWICE: &[Exception] = &[
-    ("base64", "tonic and pem are one version apart"),
-    ("block-buffer", ARGON2),
-    ("cpufeatures", ARGON2),
-    ("crypto-common", ARGON2),
-    ("digest", ARGON2),
+    ("base64", "axum and tonic are one version behind"),
+    ("block-buffer", WEBSOCKETS),
+    ("cpufeatures", WEBSOCKETS),
+    ("crypto-common", WEBSOCKETS),
+    ("digest", WEBSOCKETS),
     ("foldhash", "comes with hashbrown"),
     ("getrandom", "ring requires an older version; small, and both call the kernel"),
     ("hashbrown", "protox uses petgraph, which is behind; only while building"),
-    ("itertools", "prost-build is behind prost-derive; only while building"),
-    ("rand", "the WebSockets of axum are one version behind"),
-    ("rand_core", ARGON2),
-    ("sha1", "the WebSockets of axum are one version behind"),
+    ("prettyplease", "tonic-build is behind prost-build; only while building"),
+    ("quick-xml", "object_store is one version behind"),
+    ("rand", WEBSOCKETS),
+    ("rand_core", WEBSOCKETS),
+    ("sha1", WEBSOCKETS),
     ("syn", "authors of derive macros are moving from one to the next; only while building"),
     ("synstructure", "comes with syn"),
+    ("tungstenite", WEBSOCKETS),
     ("unicode-width", "protox uses miette, which is behind; only while building"),
 ];
 
-const ARGON2: &str = "argon2's last release uses the previous generation of these crates, unlike md-5 and rand";
+const WEBSOCKETS: &str = "the WebSockets of axum are one version behind";
 
 /// Crates that duplicate existing functionality; one cryptography provider is enough to maintain.
 const BANNED: &[(&str, &str)] = &[

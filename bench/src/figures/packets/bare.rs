@@ -137,11 +137,11 @@ fn cable() -> String {
 pub fn encrypted(mtu: u16) -> Option<TrafficPath> {
     let bare = Bare::new();
     let keys = [bare.wireguard(0)?, bare.wireguard(1)?];
-    for host in 0..2 {
+    for (host, namespace) in bare.within.iter().enumerate() {
         let other = 1 - host;
         let (key, allowed, endpoint) = (&keys[other], format!("{BETWEEN}.{}/32", other + 1), at(other).ip());
         let peer = format!("peer {key} allowed-ips {allowed} endpoint {endpoint}:51820");
-        wg(&bare.within[host], &format!("set {} {peer}", wireguard(host)), "")?;
+        wg(namespace, &format!("set {} {peer}", wireguard(host)), "")?;
     }
     Some(bare.joined(mtu, BETWEEN))
 }

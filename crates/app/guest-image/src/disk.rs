@@ -123,7 +123,7 @@ fn first_sector(code: &[u8], partitions: &[Partition]) -> [u8; SECTOR as usize] 
     let code = &code[..code.len().min(440)];
     sector[..code.len()].copy_from_slice(code);
     sector[440..444].copy_from_slice(b"tiny");
-    for (entry, partition) in sector[446..510].chunks_exact_mut(16).zip(partitions) {
+    for (entry, partition) in sector[446..510].as_chunks_mut::<16>().0.iter_mut().zip(partitions) {
         let sectors = |n: u64| u32::try_from(n).expect("the partitions are some MiB long").to_le_bytes();
         entry[0] = if partition.active { 0x80 } else { 0 };
         // CHS addressing cannot describe these partitions; this value means "use the LBA fields below".

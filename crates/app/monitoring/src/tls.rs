@@ -35,7 +35,7 @@ impl ServerTls {
             credentials: credentials.clone(),
             cross_certificates: RwLock::default(),
             settings: Arc::clone(settings),
-            algorithms: rustls::crypto::ring::default_provider().signature_verification_algorithms,
+            algorithms: rpc::tls::provider().signature_verification_algorithms,
         })
     }
 
@@ -47,7 +47,7 @@ impl ServerTls {
     }
 
     pub(crate) fn config(self: &Arc<Self>) -> Result<ServerConfig, TlsError> {
-        let mut config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let mut config = ServerConfig::builder_with_provider(rpc::tls::provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(Arc::clone(self) as Arc<dyn ClientCertVerifier>)
             .with_cert_resolver(Arc::clone(self) as Arc<dyn ResolvesServerCert>);

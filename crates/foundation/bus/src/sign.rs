@@ -124,7 +124,7 @@ fn verify_certificate(certificate: &[u8], authority_pem: &str, now: Wall) -> Res
     for authority in CertificateDer::pem_slice_iter(authority_pem.as_bytes()) {
         roots.add(authority.map_err(|error| bad(&error))?).map_err(|error| bad(&error))?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = rpc::tls::provider();
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
     let verifier = verifier.build().map_err(|error| bad(&error))?;
     let now = UnixTime::since_unix_epoch(Duration::from_micros(now.as_micros()));

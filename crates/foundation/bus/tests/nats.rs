@@ -1,6 +1,7 @@
 //! Events over a real `nats-server`: they arrive signed, a forged one is rejected, and delivery resumes after a server
 //! restart.
 
+#[expect(clippy::unwrap_used, reason = "it is for tests")]
 mod server;
 
 use std::sync::Arc;

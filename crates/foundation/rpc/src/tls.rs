@@ -163,7 +163,9 @@ async fn polled_when_woken<T>(future: impl Future<Output = T>) -> T {
     FuturesUnordered::from_iter([future]).next().await.expect("the set has one future")
 }
 
-fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+/// The cryptography of all TLS connections and certificate checks.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/internals/trust.md)")]
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

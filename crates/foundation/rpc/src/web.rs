@@ -40,7 +40,7 @@ pub enum Reuse {
 
 /// A TLS configuration that trusts `roots`, such as the [system's](crate::authorities).
 pub fn trust(roots: RootCertStore) -> ClientConfig {
-    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    ClientConfig::builder_with_provider(crate::tls::provider())
         .with_safe_default_protocol_versions()
         .expect("ring supports the default TLS versions")
         .with_root_certificates(roots)
@@ -123,7 +123,7 @@ impl Connector {
 
     fn prepare_tunnel(&self, proxy: &str) -> Option<Tunnel<outgoing::Connector>> {
         let (scheme, rest) = proxy.split_once("://").unwrap_or(("http", proxy));
-        let rest = Some(rest.trim_end_matches('/')).filter(|_| scheme.eq_ignore_ascii_case("http"))?;
+        let rest = scheme.eq_ignore_ascii_case("http").then(|| rest.trim_end_matches('/'))?;
         let (credentials, host) = rest.rsplit_once('@').unwrap_or(("", rest));
         let tunnel = Tunnel::new(format!("http://{host}").parse().ok()?, outgoing::Connector::new(&self.world));
         if credentials.is_empty() {

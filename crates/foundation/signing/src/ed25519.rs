@@ -114,7 +114,7 @@ impl KeyCheck for Authorities {
 /// Whether `authority` issued `certificate`, whose validity began at `start_secs`.
 fn has_issued(authority: &CertificateDer<'_>, certificate: &[u8], start_secs: u64) -> bool {
     let mut roots = rustls::RootCertStore::empty();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = rpc::tls::provider();
     let at = UnixTime::since_unix_epoch(Duration::from_secs(start_secs));
     roots.add(authority.clone()).is_ok()
         && WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use rusqlite::types::{ToSqlOutput, ValueRef};
+use rusqlite::types::ValueRef;
 use rusqlite::{Connection, params};
 use store::{Entry, Revision, Value};
 
@@ -101,13 +101,13 @@ impl Insert {
 }
 
 /// `kind`, `value`, `created` and `modified`.
-fn columns(entry: Option<&Entry>) -> (i64, ToSqlOutput<'_>, i64, i64) {
-    let Some(entry) = entry else { return (TOMBSTONE, ToSqlOutput::Borrowed(ValueRef::Null), 0, 0) };
+fn columns(entry: Option<&Entry>) -> (i64, ValueRef<'_>, i64, i64) {
+    let Some(entry) = entry else { return (TOMBSTONE, ValueRef::Null, 0, 0) };
     let (kind, value) = match &entry.value {
         Value::Record(bytes) => (RECORD, ValueRef::Blob(bytes)),
         Value::Counter(number) => (COUNTER, ValueRef::Integer(number.cast_signed())),
     };
-    (kind, ToSqlOutput::Borrowed(value), signed(entry.created), signed(entry.modified))
+    (kind, value, signed(entry.created), signed(entry.modified))
 }
 
 /// SQLite's integers are signed; no cell lives long enough to reach the sign bit.

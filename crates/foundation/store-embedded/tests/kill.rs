@@ -65,7 +65,7 @@ async fn child_that_commits() {
     let writer = |writer: u64| {
         let store = Arc::clone(&store);
         async move {
-            for round in 0.. {
+            for round in 0..=u64::MAX {
                 let start = first + (round * WRITERS + writer) * 3;
                 for number in start..start + 3 {
                     let mut txn = commit_number(number);

@@ -69,7 +69,7 @@ impl Tls {
 
     /// The client configuration. Sessions are never resumed, because they would keep the old certificate.
     pub(crate) fn config(&self) -> Result<Arc<ClientConfig>, OpenError> {
-        let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let mut config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
             .map_err(impossible)?
             .dangerous()
@@ -79,6 +79,11 @@ impl Tls {
         config.resumption = rustls::client::Resumption::disabled();
         Ok(Arc::new(config))
     }
+}
+
+#[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/internals/trust.md)")]
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 fn damaged(error: pem::Error) -> OpenError {
@@ -92,8 +97,7 @@ fn impossible(error: rustls::Error) -> OpenError {
 fn certified(certificate_pem: &str, key_pem: &str) -> Result<Arc<CertifiedKey>, OpenError> {
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate_pem.as_bytes()).collect();
     let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(damaged)?;
-    let provider = rustls::crypto::ring::default_provider();
-    Ok(Arc::new(CertifiedKey::from_der(chain.map_err(damaged)?, key, &provider).map_err(impossible)?))
+    Ok(Arc::new(CertifiedKey::from_der(chain.map_err(damaged)?, key, &provider()).map_err(impossible)?))
 }
 
 fn verifier(authority_pem: &str) -> Result<Arc<WebPkiServerVerifier>, OpenError> {
@@ -101,8 +105,7 @@ fn verifier(authority_pem: &str) -> Result<Arc<WebPkiServerVerifier>, OpenError>
     for certificate in CertificateDer::pem_slice_iter(authority_pem.as_bytes()) {
         roots.add(certificate.map_err(damaged)?).map_err(impossible)?;
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build();
     verifier.map_err(|error| OpenError::Tls(error.to_string()))
 }
 

@@ -248,7 +248,7 @@ impl Node {
     fn raise_incarnation(&self, rejected: u64, known: u64) {
         // The response of another coordinator may have raised it already. Then `known` can be this process's own.
         let later = |incarnation: u64| (incarnation == rejected || incarnation < known).then_some(known + 1);
-        let _unless_it_is_so_already = self.incarnation.fetch_update(Ordering::Relaxed, Ordering::Relaxed, later);
+        let _unless_it_is_so_already = self.incarnation.try_update(Ordering::Relaxed, Ordering::Relaxed, later);
     }
 
     async fn report(self: Arc<Self>) {

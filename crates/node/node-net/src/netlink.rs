@@ -11,10 +11,7 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use netlink_packet_core::{
-    DefaultNla, Emitable, NLA_HEADER_SIZE, NLM_F_ACK, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer,
-    NetlinkHeader, NlasIterator,
-};
+use netlink_packet_core::{DefaultNla, Emitable, NLM_F_ACK, NLM_F_REQUEST, NetlinkBuffer, NetlinkHeader, NlasIterator};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::sys::enable_option;
@@ -25,7 +22,9 @@ const BATCH_BYTES_MAX: usize = 200_000;
 const REPLY_BYTES_MAX: usize = 32 * 1024;
 /// The kernel replies before a call returns, unless the reply is dropped for lack of memory.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);
-const HEADER_BYTES: usize = 16;
+const HEADER_BYTES: usize = NetlinkHeader::LEN;
+const NLMSG_ERROR: u16 = 2;
+const NLMSG_DONE: u16 = 3;
 /// Sequence numbers, which replies echo, of messages whose entry may be absent: within a write, and at its end.
 const MAY_BE_ABSENT: u32 = 1;
 const LAST_MAY_BE_ABSENT: u32 = 2;
@@ -66,26 +65,32 @@ impl Message {
         if self.may_be_absent {
             header.sequence_number = if self.flags & NLM_F_ACK == 0 { MAY_BE_ABSENT } else { LAST_MAY_BE_ABSENT };
         }
-        datagram.extend(emit(&header));
+        header.emit(datagram).expect("any header can be encoded");
         datagram.extend(&self.payload);
     }
 }
 
 /// The wire format of a header or of attributes.
-pub(crate) fn emit(part: &impl Emitable) -> Vec<u8> {
-    let mut bytes = vec![0; part.buffer_len()];
-    part.emit(&mut bytes);
-    bytes
+pub(crate) fn emit(part: &impl Emitable) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    part.emit(&mut bytes).map_err(io::Error::other)?;
+    Ok(bytes)
 }
 
 fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    emit(&DefaultNla::new(kind, value.to_vec()))
+    emit(&[DefaultNla::new(kind, value.to_vec())]).expect("callers limit a value to 64 KiB")
 }
 
 /// The value of one attribute in a list. The others are not decoded, so an unfamiliar one cannot fail a query.
 pub(crate) fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    let found = NlasIterator::new(attributes).flatten().find(|attribute| attribute.kind() == kind)?;
-    found.into_inner().get(NLA_HEADER_SIZE..found.length().into())
+    find_all(attributes, kind).next()
+}
+
+/// The values of all attributes of one kind in a list. A malformed list has none.
+pub(crate) fn find_all(attributes: &[u8], kind: u16) -> impl Iterator<Item = &[u8]> {
+    let all = NlasIterator::new(attributes).into_iter().flatten();
+    // `kind` would include the flags, such as that of a nested list.
+    all.filter(move |attribute| attribute.kind_bare() == kind).map(|attribute| attribute.value())
 }
 
 /// The value of a string attribute.
@@ -145,7 +150,7 @@ impl NetlinkSocket {
             let length = (&self.0).read(&mut buffer)?;
             let mut rest = &buffer[..length];
             while !rest.is_empty() {
-                let reply = NetlinkBuffer::new_checked(rest).map_err(io::Error::other)?;
+                let reply = NetlinkBuffer::new(rest).map_err(io::Error::other)?;
                 let is_absent = reply.payload().starts_with(&(-libc::ENOENT).to_ne_bytes());
                 match reply.message_type() {
                     NLMSG_ERROR if is_absent && reply.sequence_number() == MAY_BE_ABSENT => {}

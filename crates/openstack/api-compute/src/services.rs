@@ -101,7 +101,7 @@ fn central(cloud: &Compute, version: Microversion) -> Vec<Value> {
 /// An id derived from the names, so that every process returns the same one.
 fn central_id(binary: &str, host: &str) -> Uuid {
     let hash = |seed: u64| {
-        let bytes = binary.bytes().chain([b'/']).chain(host.bytes());
+        let bytes = binary.bytes().chain(*b"/").chain(host.bytes());
         bytes.fold(seed, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
     };
     let bits = u128::from(hash(0xcbf2_9ce4_8422_2325)) << 64 | u128::from(hash(0x8422_2325_cbf2_9ce4));

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use rustls::ServerConfig;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
@@ -27,7 +26,7 @@ impl ServedCertificate {
         let damaged = |error| rustls::Error::General(format!("a key or certificate file is damaged: {error}"));
         let chain = CertificateDer::pem_slice_iter(chain_pem.as_bytes()).collect::<Result<_, _>>().map_err(damaged)?;
         let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(damaged)?;
-        CertifiedKey::from_der(chain, key, &default_provider()).map(Arc::new)
+        CertifiedKey::from_der(chain, key, &rpc::tls::provider()).map(Arc::new)
     }
 
     /// Presents `next` from the next handshake on. Returns whether its chain differs from the previous one.
@@ -47,7 +46,7 @@ impl ServedCertificate {
 
     /// A server for TLS 1.2 and 1.3 that asks for no client certificates.
     pub fn server_config(&self) -> Result<ServerConfig, rustls::Error> {
-        let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = ServerConfig::builder_with_provider(rpc::tls::provider());
         Ok(builder
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()

@@ -76,6 +76,11 @@ pub struct Client {
     pub project: String,
 }
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/internals/trust.md)")]
+pub(crate) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 impl Client {
     /// Without a token; trusts `authority` only.
     pub fn anonymous(url: &str, authority: &Path) -> Client {
@@ -88,7 +93,7 @@ impl Client {
         let certificate = Certificate::from_pem(&pem).expect("the cell's authority is a certificate");
         let tls = TlsConfig::builder()
             .root_certs(RootCerts::new_with_certs(&[certificate]))
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .unversioned_rustls_crypto_provider(provider())
             .build();
         let config = ureq::Agent::config_builder().tls_config(tls).http_status_as_error(false).proxy(None);
         let config = config.max_idle_connections(IDLE_CONNECTIONS).max_idle_connections_per_host(IDLE_CONNECTIONS);

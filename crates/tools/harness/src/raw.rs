@@ -44,7 +44,7 @@ impl RawEndpoint {
         let mut roots = RootCertStore::empty();
         let certificate = CertificateDer::from_pem_file(authority).expect("the cell's authority is a certificate");
         roots.add(certificate).expect("the cell's authority can be trusted");
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = crate::client::provider();
         let tls = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let tls = tls.expect("ring speaks TLS 1.2 and 1.3").with_root_certificates(roots).with_no_client_auth();
         RawEndpoint { address, tls: Arc::new(tls) }

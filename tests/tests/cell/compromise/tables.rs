@@ -98,7 +98,7 @@ fn etcd_accepts(address: &str, authority: &str, issued: &IssuedCertificate) -> b
     let mut roots = RootCertStore::empty();
     roots.add(certificate(authority)).expect("a CA");
     let key = PrivateKeyDer::from_pem_slice(issued.key_pem.as_bytes()).expect("a key");
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = ClientConfig::builder_with_provider(rpc::tls::provider());
     let config = config.with_safe_default_protocol_versions().expect("TLS 1.3").with_root_certificates(roots);
     let mut config = config.with_client_auth_cert(vec![certificate(&issued.certificate_pem)], key).expect("a client");
     config.alpn_protocols = vec![b"h2".to_vec()];

@@ -10,7 +10,6 @@ use anyhow::Context as _;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::WebPkiSupportedAlgorithms;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -30,7 +29,7 @@ impl Trust {
         let trusted: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(Result::ok).collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let provider = Arc::new(default_provider());
+        let provider = rpc::tls::provider();
         let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build()?;
         Trust::with_policy(Policy::Verify { trusted, chains })
     }
@@ -41,7 +40,7 @@ impl Trust {
     }
 
     fn with_policy(policy: Policy) -> anyhow::Result<Trust> {
-        let provider = Arc::new(default_provider());
+        let provider = rpc::tls::provider();
         let verifier = Verifier { policy, algorithms: provider.signature_verification_algorithms };
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
@@ -53,7 +52,7 @@ impl Trust {
         let chain = CertificateDer::pem_slice_iter(chain).filter_map(Result::ok).collect();
         // The parser's error can quote a line of the key.
         let key = PrivateKeyDer::from_pem_slice(key).ok().context("it has no unencrypted private key in PEM")?;
-        let certified = CertifiedKey::from_der(chain, key, &default_provider())?;
+        let certified = CertifiedKey::from_der(chain, key, &rpc::tls::provider())?;
         Arc::make_mut(&mut self.0).client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
         Ok(self)
     }

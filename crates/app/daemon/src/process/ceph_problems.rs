@@ -26,7 +26,7 @@ pub(super) fn report(health: &rpc::Health, node: &str) -> std::io::Result<()> {
     let watch = move || {
         let mut osds = Vec::new();
         let mut lacked_quorum = false;
-        for round in 0_u64.. {
+        for round in 0..=u64::MAX {
             let is_healthy = shared.lock().is_empty();
             let monitors = monitor::read_status(&node);
             let lacks_quorum = !monitors.as_ref().is_ok_and(monitor::MonitorStatus::is_in_quorum);

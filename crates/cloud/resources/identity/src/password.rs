@@ -11,7 +11,7 @@ mod queue;
 
 use std::sync::Arc;
 
-use argon2::password_hash::{Output, PasswordHash, Salt, SaltString};
+use argon2::password_hash::phc::{Output, PasswordHash, Salt};
 use argon2::{Algorithm, Argon2, Block, Params, Version};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -203,12 +203,11 @@ fn hash(password: &str, salt: &[u8; 16], memory: &mut Vec<Block>) -> Option<Stri
 
 fn hash_with(params: Params, password: &str, salt: &[u8; 16], memory: &mut Vec<Block>) -> Option<String> {
     let out = derive(password, salt, params.clone(), memory)?;
-    let salt = SaltString::encode_b64(salt).ok()?;
     let phc = PasswordHash {
         algorithm: Algorithm::Argon2id.ident(),
         version: Some(Version::V0x13.into()),
         params: (&params).try_into().ok()?,
-        salt: Some(salt.as_salt()),
+        salt: Some(Salt::new(salt).ok()?),
         hash: Some(Output::new(&out).ok()?),
     };
     Some(phc.to_string())
@@ -237,11 +236,9 @@ fn compare(password: &str, stored: Option<&str>, memory: &mut Vec<Block>) -> Ver
 }
 
 fn verify(password: &str, stored: Option<&str>, memory: &mut Vec<Block>) -> bool {
-    let parsed = stored.and_then(|stored| PasswordHash::new(stored).ok()).and_then(|parsed| {
-        let mut salt = [0; Salt::MAX_LENGTH];
-        let salt = parsed.salt?.decode_b64(&mut salt).ok()?.to_vec();
-        Some((Params::try_from(&parsed).ok()?, salt, parsed.hash?))
-    });
+    let parsed = stored
+        .and_then(|stored| PasswordHash::new(stored).ok())
+        .and_then(|parsed| Some((Params::try_from(&parsed).ok()?, parsed.salt?, parsed.hash?)));
     match parsed {
         // `Output` compares in constant time.
         Some((params, salt, expected)) => derive(password, &salt, params, memory)

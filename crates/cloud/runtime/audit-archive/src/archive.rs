@@ -157,7 +157,7 @@ impl Archive {
         let stored = match snapshot.head_block() {
             Some(block) => self.store(&[block]).await,
             None => {
-                self.fetch(&BlockSet::from_iter([header.number()..=header.number()])).await;
+                self.fetch(&BlockSet::from(header.number()..=header.number())).await;
                 Ok(())
             }
         };

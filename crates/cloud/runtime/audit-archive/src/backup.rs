@@ -59,7 +59,7 @@ impl BlockSelection {
 
     /// Names the missing blocks, if any. The head is exempt: its entries stay in the store until a replica has it.
     pub fn gaps(&self) -> Option<String> {
-        let gaps = self.retained.without(&self.found).without(&BlockSet::from_iter([self.head..=self.head]));
+        let gaps = self.retained.without(&self.found).without(&BlockSet::from(self.head..=self.head));
         (!gaps.is_empty()).then(|| gaps.to_string())
     }
 }
@@ -84,8 +84,7 @@ mod tests {
 
     #[test]
     fn each_block_up_to_the_head_is_selected_once() {
-        let mut selection =
-            BlockSelection { head: 7, retained: [1..=7].into_iter().collect(), found: BlockSet::default() };
+        let mut selection = BlockSelection { head: 7, retained: BlockSet::from(1..=7), found: BlockSet::default() };
         let torn = file(3..=5).slice(..file(3..=5).len() - 1);
         assert_eq!(selection.select(&torn), [(segment_name(3), file(3..=4))]);
         assert_eq!((selection.next_missing(0), selection.next_missing(3)), (Some(1..=2), Some(5..=7)));

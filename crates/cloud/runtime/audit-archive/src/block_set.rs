@@ -95,6 +95,12 @@ impl BlockSet {
     }
 }
 
+impl From<RangeInclusive<u64>> for BlockSet {
+    fn from(range: RangeInclusive<u64>) -> BlockSet {
+        BlockSet::from_iter([range])
+    }
+}
+
 impl FromIterator<RangeInclusive<u64>> for BlockSet {
     fn from_iter<I: IntoIterator<Item = RangeInclusive<u64>>>(ranges: I) -> BlockSet {
         let mut set = BlockSet::default();

@@ -56,7 +56,7 @@ async fn catch_up(archive: &Archive, head: &Head, with_lost: bool) -> bool {
     let mut unobtainable = BlockSet::default();
     if all_answered && knows_all_peers && archive.problems.age(&Topic::MissingBlocks) >= MISSING_WAIT {
         // The head may not have reached any replica yet.
-        unobtainable = missing.without(&BlockSet::from_iter([head.header.number()..=head.header.number()]));
+        unobtainable = missing.without(&BlockSet::from(head.header.number()..=head.header.number()));
     }
     if !unobtainable.is_empty() {
         archive.wake_exports();

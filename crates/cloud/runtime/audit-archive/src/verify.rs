@@ -171,7 +171,7 @@ impl<'a> Walk<'a> {
             for gap in head.retained().not_below(expired_below).without(&present).ranges().take(FINDINGS_MAX) {
                 let cause =
                     if *gap.end() == head.header.number() { "the log is truncated" } else { "the log has a gap" };
-                findings.push(format!("{cause}: it lacks {}", BlockSet::from_iter([gap])));
+                findings.push(format!("{cause}: it lacks {}", BlockSet::from(gap)));
             }
             self.report.head_block = label(head.header.number());
             self.report.head_hash = hex::encode(head.header.hash());

@@ -351,7 +351,7 @@ fn passing_capacity(hosts: &Hosts, amounts: &Amounts, block: usize, remaining: u
     let constrained = hosts.columns.marked(hosts.facts.constrained, block);
     let (mut passing, mut left) = (remaining, remaining);
     while left != 0 {
-        let bit = left & left.wrapping_neg();
+        let bit = left.isolate_lowest_one();
         left &= left - 1;
         let position = block * BLOCK + bit.trailing_zeros() as usize;
         let has = match hosts.capacities.get(*class as usize) {

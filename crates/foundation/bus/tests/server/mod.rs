@@ -1,7 +1,5 @@
 //! A real `nats-server` on loopback, with mutual TLS under a cell's CA. It is killed when its handle is dropped.
 
-#![expect(clippy::unwrap_used, reason = "it is for tests")]
-
 use std::io::Write as _;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;

@@ -89,11 +89,11 @@ impl Bench {
 
     /// Completes a probe round of this instance and another with the result `tried`.
     fn tried(&mut self, incarnation: &Incarnation, tried: ProbeResult) {
-        let rounds = self.core.effects().into_iter().filter_map(|effect| match effect {
+        let mut rounds = self.core.effects().into_iter().filter_map(|effect| match effect {
             Effect::Try(process, _, round) if process == incarnation.key() => Some(round),
             Effect::Try(..) | Effect::Look(..) | Effect::Nudge(_) | Effect::Ask(..) | Effect::Close(..) => None,
         });
-        if let Some(round) = rounds.last() {
+        if let Some(round) = rounds.next_back() {
             let (now, own) = (self.clocks(), self.core.own().clone());
             self.core.handle_probe(now, &incarnation.key(), round, &own, true, tried);
             self.core.handle_probe(now, &incarnation.key(), round, &"liveness/b".to_owned(), true, tried);
@@ -210,11 +210,11 @@ fn only_a_witnessed_refusal_proves_a_death() {
     let (mut one, incarnation) = (Bench::new("liveness/a"), Incarnation::new("n1", 1));
     one.open_session(&incarnation).unwrap();
     one.broken(&incarnation);
-    let rounds = one.core.effects().into_iter().filter_map(|effect| match effect {
+    let mut rounds = one.core.effects().into_iter().filter_map(|effect| match effect {
         Effect::Try(_, _, round) => Some(round),
         Effect::Look(..) | Effect::Nudge(_) | Effect::Ask(..) | Effect::Close(..) => None,
     });
-    let round = rounds.last().unwrap();
+    let round = rounds.next_back().unwrap();
     let (now, process) = (one.clocks(), incarnation.key());
     one.core.handle_probe(now, &process, round, &"agent/liar".to_owned(), false, ProbeResult::Refused);
     assert!(matches!(one.status(&incarnation), Some(Status::Suspected { .. })), "a process may lie");

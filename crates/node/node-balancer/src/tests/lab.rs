@@ -174,6 +174,7 @@ impl Lab {
     pub(super) fn tls_server(&self, address: &str, port: u16) -> Server {
         let certified = rcgen::generate_simple_self_signed(vec!["example.com".to_owned()]).unwrap();
         let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/internals/trust.md)")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let tls = tls.with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key.into()).unwrap();

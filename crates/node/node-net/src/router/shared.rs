@@ -158,7 +158,7 @@ fn snat_chain(outside: &Uplink<'_>, address: Ipv4Addr) -> String {
         let choice = format!("jhash ip saddr . th sport mod {count} seed 0x1 vmap {{ {choices} }}");
         text += &format!("    {to_outside} meta mark {TO_BUSY_DESTINATION} {choice}\n");
     }
-    let conditions = [Some(to_outside).filter(|_| outside.gateway.snat), Some(within)];
+    let conditions = [outside.gateway.snat.then_some(to_outside), Some(within)];
     for condition in conditions.iter().flatten() {
         for protocol in ["tcp", "udp", "icmp"] {
             text += &format!("    {condition} meta l4proto {protocol} {own}\n");

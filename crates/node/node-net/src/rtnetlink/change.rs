@@ -222,13 +222,13 @@ impl Encoder<'_> {
             Change::AddLink(name, settings, link_type) => {
                 let mut link = self.link(name, settings)?;
                 link.attributes.push(LinkAttribute::LinkInfo(self.link_info(link_type)?));
-                Verb::Add.message(LINK, emit(&link))
+                Verb::Add.message(LINK, emit(&link)?)
             }
-            Change::SetLink(name, settings) => Message::new(libc::RTM_NEWLINK, 0, emit(&self.link(name, settings)?)),
-            Change::DeleteLink(name) => Verb::Delete.message(LINK, emit(&self.link(name, &[])?)),
+            Change::SetLink(name, settings) => Message::new(libc::RTM_NEWLINK, 0, emit(&self.link(name, settings)?)?),
+            Change::DeleteLink(name) => Verb::Delete.message(LINK, emit(&self.link(name, &[])?)?),
             Change::Address(verb, name, address) => self.address(*verb, name, *address, AddressHeaderFlags::empty())?,
             Change::AddAddressNoDad(name, address) => {
-                self.address(Verb::Add, name, *address, AddressHeaderFlags::Nodad)?
+                self.address(Verb::Add, name, *address, AddressHeaderFlags::NoDad)?
             }
             Change::Route(verb, route) => self.route(*verb, route)?,
             Change::AddRule { ipv6, priority, mark, table } => {
@@ -236,7 +236,7 @@ impl Encoder<'_> {
                 (rule.header.family, rule.header.action) = (family(*ipv6), RuleAction::ToTable);
                 rule.attributes = vec![RuleAttribute::Priority(*priority), RuleAttribute::Table(*table)];
                 rule.attributes.extend(mark.map(RuleAttribute::FwMark));
-                Verb::Add.message((libc::RTM_NEWRULE, libc::RTM_DELRULE), emit(&rule))
+                Verb::Add.message((libc::RTM_NEWRULE, libc::RTM_DELRULE), emit(&rule)?)
             }
             Change::AddSourceRule { source, priority, table } => {
                 let mut rule = RuleMessage::default();
@@ -247,15 +247,15 @@ impl Encoder<'_> {
                     RuleAttribute::Table(*table),
                     RuleAttribute::Source(*source),
                 ];
-                Verb::Add.message((libc::RTM_NEWRULE, libc::RTM_DELRULE), emit(&rule))
+                Verb::Add.message((libc::RTM_NEWRULE, libc::RTM_DELRULE), emit(&rule)?)
             }
             Change::AddBridgeVlan(name, vlan) => {
-                let membership = BridgeVlanInfo { flags: BridgeVlanInfoFlags::empty(), vid: *vlan };
+                let membership = BridgeVlanInfo::new(BridgeVlanInfoFlags::empty(), *vlan);
                 let mut link = LinkMessage::default();
                 link.header.interface_family = AddressFamily::Bridge;
                 link.header.index = self.socket.ifindex(name)?;
                 link.attributes.push(LinkAttribute::AfSpecBridge(vec![AfSpecBridge::VlanInfo(membership)]));
-                Message::new(libc::RTM_SETLINK, 0, emit(&link))
+                Message::new(libc::RTM_SETLINK, 0, emit(&link)?)
             }
             Change::Neighbour(verb, name, address, mac) => {
                 let header = (family(address.is_ipv6()), libc::NUD_PERMANENT, NeighbourFlags::empty());
@@ -310,12 +310,12 @@ impl Encoder<'_> {
                     InfoBridge::StpState(BridgeStpState::Disabled),
                     InfoBridge::ForwardDelay(0),
                     InfoBridge::MulticastSnooping(false),
-                    InfoBridge::MultiBoolOpt(BridgeBooleanOptions { value: option, mask: option }),
+                    InfoBridge::MultiBoolOpt(BridgeBooleanOptions::new(option, option)),
                 ];
                 (InfoKind::Bridge, InfoData::Bridge(data))
             }
             LinkType::Veth(peer, settings) => {
-                (InfoKind::Veth, InfoData::Veth(InfoVeth::Peer(self.link(peer, settings)?)))
+                (InfoKind::Veth, InfoData::Veth(vec![InfoVeth::Peer(self.link(peer, settings)?)]))
             }
             LinkType::Vlan(id) => (InfoKind::Vlan, InfoData::Vlan(vec![InfoVlan::Id(*id)])),
             LinkType::Vxlan(Vxlan { id, local }) => {
@@ -327,7 +327,7 @@ impl Encoder<'_> {
                     vec![InfoVxlan::Id(*id), address, InfoVxlan::Learning(false), InfoVxlan::Port(local.port())];
                 // Between two nodes of one machine, the kernel's shortcut retains the sender's conntrack entry, so the receiver
                 // drops all replies. Linux before 6.5 ignores this attribute.
-                data.extend(local.ip().is_loopback().then_some(InfoVxlan::Localbypass(false)));
+                data.extend(local.ip().is_loopback().then_some(InfoVxlan::LocalBypass(false)));
                 (InfoKind::Vxlan, InfoData::Vxlan(data))
             }
             LinkType::Ifb => return Ok(vec![LinkInfo::Kind(InfoKind::Ifb)]),
@@ -346,7 +346,7 @@ impl Encoder<'_> {
             header.scope = AddressScope::Host;
         }
         message.attributes = vec![AddressAttribute::Local(ip), AddressAttribute::Address(ip)];
-        Ok(verb.message((libc::RTM_NEWADDR, libc::RTM_DELADDR), emit(&message)))
+        Ok(verb.message((libc::RTM_NEWADDR, libc::RTM_DELADDR), emit(&message)?))
     }
 
     fn route(&self, verb: Verb, route: &Route) -> io::Result<Message> {
@@ -354,10 +354,10 @@ impl Encoder<'_> {
         let header = &mut message.header;
         (header.address_family, header.destination_prefix_length) = (family(to.is_ipv6()), route.to.prefix_len());
         header.protocol = RouteProtocol::Static;
-        header.flags.set(RouteFlags::Onlink, route.gateway.is_some());
+        header.flags.set(RouteFlags::OnLink, route.gateway.is_some());
         (header.kind, header.scope) = match (&route.device, route.gateway) {
             // Matches a route of any type and scope.
-            _ if verb == Verb::Delete => (RouteType::Unspec, RouteScope::NoWhere),
+            _ if verb == Verb::Delete => (RouteType::Unspec, RouteScope::Nowhere),
             (None, _) => (RouteType::Unreachable, RouteScope::Universe),
             (Some(_), None) if to.is_ipv4() => (RouteType::Unicast, RouteScope::Link),
             (Some(_), _) => (RouteType::Unicast, RouteScope::Universe),
@@ -371,7 +371,7 @@ impl Encoder<'_> {
             route.metric.map(RouteAttribute::Priority),
         ];
         message.attributes.extend(attributes.into_iter().flatten());
-        Ok(verb.message((libc::RTM_NEWROUTE, libc::RTM_DELROUTE), emit(&message)))
+        Ok(verb.message((libc::RTM_NEWROUTE, libc::RTM_DELROUTE), emit(&message)?))
     }
 
     fn neighbour(
@@ -388,7 +388,7 @@ impl Encoder<'_> {
         header.ifindex = self.socket.ifindex(device)?;
         message.attributes = attributes;
         message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.0.into()));
-        Ok(verb.message((libc::RTM_NEWNEIGH, libc::RTM_DELNEIGH), emit(&message)))
+        Ok(verb.message((libc::RTM_NEWNEIGH, libc::RTM_DELNEIGH), emit(&message)?))
     }
 }
 

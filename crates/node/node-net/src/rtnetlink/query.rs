@@ -5,12 +5,10 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
-use netlink_packet_core::{
-    DecodeError, Emitable, NLM_F_DUMP, NlasIterator, parse_ip, parse_u16, parse_u16_be, parse_u32,
-};
+use netlink_packet_core::{DecodeError, Emitable, NLM_F_DUMP, parse_ip, parse_u16, parse_u16_be, parse_u32};
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::AddressHeader;
-use netlink_packet_route::link::{LinkAttribute, LinkExtentMask, LinkFlags, LinkHeader, LinkMessage};
+use netlink_packet_route::link::{LinkAttribute, LinkExtMask, LinkFlags, LinkHeader, LinkMessage};
 use netlink_packet_route::neighbour::{NeighbourHeader, NeighbourState};
 use netlink_packet_route::route::{RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteType};
 use netlink_packet_route::rule::RuleHeader;
@@ -18,7 +16,7 @@ use netlink_packet_route::rule::RuleHeader;
 use super::{Link, Links, MAIN_TABLE, PortVlans, Route, Vxlan, family, with_socket};
 use crate::error::NetError;
 use crate::names::{METADATA_V6, Mac};
-use crate::netlink::{Message, NetlinkSocket, emit, find, text};
+use crate::netlink::{Message, NetlinkSocket, emit, find, find_all, text};
 use crate::sys::has_ipv6;
 
 const IFLA_BR_VLAN_FILTERING: u16 = 7;
@@ -70,14 +68,14 @@ fn request<H: Emitable>(
 ) -> io::Result<Vec<(H, Attributes)>> {
     let split = |mut reply: Vec<u8>| {
         let header = parse(&reply).map_err(io::Error::other)?;
-        let attributes = Attributes(reply.split_off(header.buffer_len()));
+        let attributes = Attributes(reply.split_off(emit(&header)?.len()));
         Ok((header, attributes))
     };
     socket.transfer(vec![message], None)?.into_iter().map(split).collect()
 }
 
-fn dump(kind: u16, filter: &impl Emitable) -> Message {
-    Message::new(kind, NLM_F_DUMP, emit(filter))
+fn dump(kind: u16, filter: &impl Emitable) -> io::Result<Message> {
+    Ok(Message::new(kind, NLM_F_DUMP, emit(filter)?))
 }
 
 /// All devices.
@@ -101,8 +99,8 @@ pub(crate) fn link(namespace: Option<&str>, name: &str) -> Result<Option<Link>, 
 fn read_links(socket: &NetlinkSocket, index: u32) -> io::Result<Links> {
     let mut filter = LinkMessage::default();
     filter.header.index = index;
-    filter.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
-    let message = Message::new(libc::RTM_GETLINK, if index == 0 { NLM_F_DUMP } else { 0 }, emit(&filter));
+    filter.attributes.push(LinkAttribute::ExtMask(LinkExtMask::SkipStats));
+    let message = Message::new(libc::RTM_GETLINK, if index == 0 { NLM_F_DUMP } else { 0 }, emit(&filter)?);
     let found = request(socket, message, LinkHeader::parse)?;
     let mut addresses = read_addresses(socket, index)?;
     let decode = |(header, attributes): (LinkHeader, Attributes)| {
@@ -133,15 +131,15 @@ fn read_links(socket: &NetlinkSocket, index: u32) -> io::Result<Links> {
 pub(crate) fn bridge_vlans() -> Result<PortVlans, NetError> {
     let mut filter = LinkMessage::default();
     filter.header.interface_family = AddressFamily::Bridge;
-    filter.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::BrvlanCompressed]));
-    let message = dump(libc::RTM_GETLINK, &filter);
+    filter.attributes.push(LinkAttribute::ExtMask(LinkExtMask::BrVlanCompressed));
+    let list = |socket: &NetlinkSocket| request(socket, dump(libc::RTM_GETLINK, &filter)?, LinkHeader::parse);
     let mut ports = PortVlans::new();
-    for (_, attributes) in with_socket(None, "list the VLANs", |socket| request(socket, message, LinkHeader::parse))? {
+    for (_, attributes) in with_socket(None, "list the VLANs", list)? {
         // The driver of a NIC may add a second message for it.
         let ranges = ports.entry(attributes.text(libc::IFLA_IFNAME).unwrap_or_default()).or_default();
         let Attributes(entries) = attributes.nested(libc::IFLA_AF_SPEC);
-        for entry in NlasIterator::new(&entries[..]).flatten().filter(|entry| entry.kind() == IFLA_BRIDGE_VLAN_INFO) {
-            let (&[flags, id], _) = entry.value().as_chunks() else { continue };
+        for entry in find_all(&entries, IFLA_BRIDGE_VLAN_INFO) {
+            let (&[flags, id], _) = entry.as_chunks() else { continue };
             let id = u16::from_ne_bytes(id);
             let begun = ranges.pop_if(|_| u16::from_ne_bytes(flags) & BRIDGE_VLAN_INFO_RANGE_END != 0);
             ranges.push(begun.map_or(id, |range| *range.start())..=id);
@@ -158,9 +156,10 @@ fn vxlan(data: &Attributes) -> Option<Vxlan> {
 
 /// The addresses of the device with this ifindex, or of all devices for 0, by ifindex.
 fn read_addresses(socket: &NetlinkSocket, index: u32) -> io::Result<BTreeMap<u32, BTreeSet<IpNet>>> {
-    let filter = AddressHeader { index, ..AddressHeader::default() };
+    let mut filter = AddressHeader::default();
+    filter.index = index;
     let mut all = BTreeMap::<u32, BTreeSet<IpNet>>::new();
-    for (header, attributes) in request(socket, dump(libc::RTM_GETADDR, &filter), AddressHeader::parse)? {
+    for (header, attributes) in request(socket, dump(libc::RTM_GETADDR, &filter)?, AddressHeader::parse)? {
         // IFA_ADDRESS is the peer's address if both are present.
         let address = attributes.get(libc::IFA_LOCAL, parse_ip).or_else(|| attributes.get(libc::IFA_ADDRESS, parse_ip));
         let address =
@@ -199,15 +198,17 @@ pub(crate) fn routes(namespace: Option<&str>, ipv6: bool, filter: RouteFilter<'_
         };
         // The kernel's own table filter fails in a namespace that has never had a route.
         let selected = |route: &Route| route.table == MAIN_TABLE || !matches!(filter, RouteFilter::StaticOn(_));
-        let found = request(socket, dump(libc::RTM_GETROUTE, &message), RouteHeader::parse)?;
+        let found = request(socket, dump(libc::RTM_GETROUTE, &message)?, RouteHeader::parse)?;
         Ok(found.into_iter().filter_map(decode).filter(selected).collect())
     })
 }
 
 /// The priorities of the policy routing rules of one family.
 pub(crate) fn rule_priorities(namespace: &str, ipv6: bool) -> Result<Vec<u32>, NetError> {
-    let message = dump(libc::RTM_GETRULE, &RuleHeader { family: family(ipv6), ..RuleHeader::default() });
-    let found = with_socket(Some(namespace), "list the rules", |socket| request(socket, message, RuleHeader::parse))?;
+    let mut filter = RuleHeader::default();
+    filter.family = family(ipv6);
+    let list = |socket: &NetlinkSocket| request(socket, dump(libc::RTM_GETRULE, &filter)?, RuleHeader::parse);
+    let found = with_socket(Some(namespace), "list the rules", list)?;
     Ok(found.iter().filter_map(|(_, attributes)| attributes.get(FRA_PRIORITY, parse_u32)).collect())
 }
 
@@ -239,8 +240,10 @@ fn read_neighbours(
     #[cfg(test)]
     assert!(!crate::tests::INCREMENTAL_ONLY.get(), "the neighbours of {device} were listed unexpectedly");
     with_socket(Some(namespace), &format!("list the neighbours on {device}"), |socket| {
-        let (index, filter) = (socket.ifindex(device)?, NeighbourHeader { family, ..NeighbourHeader::default() });
-        let found = request(socket, dump(libc::RTM_GETNEIGH, &filter), NeighbourHeader::parse)?;
+        let index = socket.ifindex(device)?;
+        let mut filter = NeighbourHeader::default();
+        filter.family = family;
+        let found = request(socket, dump(libc::RTM_GETNEIGH, &filter)?, NeighbourHeader::parse)?;
         Ok(found.into_iter().filter(|(header, _)| header.ifindex == index).collect())
     })
 }

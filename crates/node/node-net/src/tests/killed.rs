@@ -39,7 +39,7 @@ fn run_victim() {
     let host = netns::path(&format!("msg-{TAG}-host0"));
     let run_loop = || {
         let net = NodeNet::open(&Config { tag: TAG.into(), node: None }).unwrap();
-        for revision in 1.. {
+        for revision in 1..=usize::MAX {
             let step = STEPS[revision % STEPS.len()];
             // The reader stops reading before it kills.
             let _unread = writeln!(std::io::stdout(), "\nstep {step}");

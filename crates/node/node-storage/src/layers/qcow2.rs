@@ -52,6 +52,11 @@ fn number(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
+/// The offsets in the entries of a table.
+fn decode_offsets(table: &[u8]) -> impl Iterator<Item = u64> {
+    table.as_chunks().0.iter().map(|entry| u64::from_be_bytes(*entry) & OFFSET_MASK)
+}
+
 fn has_data(entry: u64) -> bool {
     entry & COMPRESSED != 0 || (entry & OFFSET_MASK != 0 && entry & ZERO == 0)
 }
@@ -124,7 +129,7 @@ impl<'a> Qcow2<'a> {
         let end = self.file.metadata()?.len().div_ceil(self.cluster_bytes);
         let per_block = self.cluster_bytes * 8 / self.refcount_bits;
         let table = read(self.file, self.refcount_table.clone())?;
-        for (index, block) in (0_u64..).zip(table.chunks_exact(8).map(|entry| number(entry) & OFFSET_MASK)) {
+        for (index, block) in (0_u64..).zip(decode_offsets(&table)) {
             if block == 0 || (index + 1) * per_block <= end {
                 continue;
             }
@@ -211,7 +216,7 @@ impl<'a> Qcow2<'a> {
 
     /// The offset of each L2 table; 0: none.
     fn l2_tables(&self) -> Result<Vec<u64>> {
-        Ok(read(self.file, self.l1.clone())?.chunks_exact(8).map(|entry| number(entry) & OFFSET_MASK).collect())
+        Ok(decode_offsets(&read(self.file, self.l1.clone())?).collect())
     }
 
     fn entries(&self, table: u64) -> Result<Vec<u64>> {

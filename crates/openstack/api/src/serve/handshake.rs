@@ -68,6 +68,7 @@ mod tests {
 
     use super::*;
     use crate::serve::listen;
+    use crate::serve::tests::provider;
 
     /// Counts the handshakes that reach the choice of a certificate, and ends them there.
     #[derive(Debug, Default)]
@@ -89,8 +90,9 @@ mod tests {
     }
 
     fn handshakes(world: &World) -> (Handshakes, Arc<HelloCount>) {
-        let (count, provider) = (Arc::new(HelloCount::default()), Arc::new(rustls::crypto::ring::default_provider()));
-        let tls = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let count = Arc::new(HelloCount::default());
+        let tls =
+            rustls::ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
         let tls = tls.with_no_client_auth().with_cert_resolver(Arc::<HelloCount>::clone(&count));
         let handshakes = Handshakes {
             world: world.clone(),
@@ -104,8 +106,8 @@ mod tests {
 
     /// The client's and the server's end of a connection on which a ClientHello has arrived.
     async fn greeted() -> (TcpStream, TcpStream) {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let tls =
+            rustls::ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
         let tls = tls.with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();
         let (name, mut hello) = (ServerName::try_from("localhost").unwrap(), Vec::<u8>::new());
         rustls::ClientConnection::new(Arc::new(tls), name).unwrap().write_tls(&mut hello).unwrap();

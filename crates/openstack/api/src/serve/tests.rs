@@ -44,6 +44,11 @@ async fn server(limits: Limits) -> Server {
     server_in(world(), limits).await
 }
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/internals/trust.md)")]
+pub(super) fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 async fn server_in(world: World, limits: Limits) -> Server {
     let view = store::View::open(&world, Arc::new(store::memory::open(&world)), Vec::new()).await.unwrap();
     let platform = Platform {
@@ -61,8 +66,7 @@ async fn server_in(world: World, limits: Limits) -> Server {
     let certificate = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let root = certificate.cert.der().clone();
     let key = PrivatePkcs8KeyDer::from(certificate.signing_key.serialize_der());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    let tls = rustls::ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
     let tls = tls.with_no_client_auth().with_single_cert(vec![root.clone()], key.into()).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -77,8 +81,8 @@ impl Server {
     async fn connect(&self, protocol: &[u8]) -> TlsStream<TcpStream> {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(self.root.clone()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let tls = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let tls =
+            rustls::ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions().unwrap();
         let mut tls = tls.with_root_certificates(roots).with_no_client_auth();
         tls.alpn_protocols = vec![protocol.to_vec()];
         let stream = TcpStream::connect(self.address).await.unwrap();

@@ -5,7 +5,7 @@
 use std::num::NonZeroU32;
 use std::str::FromStr;
 
-use argon2::password_hash::Output;
+use argon2::password_hash::phc::Output;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use ring::{digest, hmac, pbkdf2};

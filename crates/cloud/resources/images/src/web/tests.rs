@@ -213,7 +213,7 @@ async fn oversized_response_headers_are_rejected() {
 async fn https_needs_a_certificate_of_a_trusted_authority() {
     let certified = rcgen::generate_simple_self_signed(vec!["images.test".to_owned()]).unwrap();
     let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = rpc::tls::provider();
     let tls = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let tls = tls.with_no_client_auth().with_single_cert(vec![certified.cert.der().clone()], key.into()).unwrap();
     let answers = [("/", response("200 OK", &["Content-Length: 4"], "data"))];

@@ -40,7 +40,7 @@ pub(super) fn check_unneeded(
     }
     // As in Neutron, a QoS policy's own project counts as a user of `*`, and the next target does not count as a user
     // of an external network.
-    let owner = Some(&summary.owner).filter(|_| !(is_for_all && object.kind() == ObjectKind::QosPolicy));
+    let owner = (!is_for_all || object.kind() != ObjectKind::QosPolicy).then_some(&summary.owner);
     let successor = successor.filter(|_| object.kind() == ObjectKind::ExternalNetwork);
     let loses_access = |project: &ProjectId| {
         ![owner, successor].contains(&Some(project))

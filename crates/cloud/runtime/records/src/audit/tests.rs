@@ -382,9 +382,9 @@ fn node_inventory_must_match_placement() {
         compared(node, &inventory).findings.iter().map(|found| format!("{found}")).collect::<Vec<_>>().join("\n")
     };
     let one = Uuid::from_u128(1);
-    let gone = found("n1", &|inventory| inventory.guests.truncate(0));
+    let gone = found("n1", &|inventory| inventory.guests.clear());
     assert!(gone.contains(&format!("missing: n1: server {one}")) && gone.contains("no guest of it"), "{gone}");
-    let no_disk = found("n1", &|inventory| inventory.disks.truncate(0));
+    let no_disk = found("n1", &|inventory| inventory.disks.clear());
     assert!(no_disk.contains("no disk of it"), "{no_disk}");
     let no_tap = found("n1", &|inventory| inventory.taps = Some(vec![tap(8)]));
     assert!(no_tap.contains(&format!("tap of the port {}", Uuid::from_u128(7))), "{no_tap}");

@@ -70,7 +70,7 @@ impl crate::double::Double for SlowStore {
     }
     async fn watch(&self, range: &KeyRange, after: Revision) -> Result<Box<dyn Watch>, WatchError> {
         let less = |count: usize| count.checked_sub(1);
-        match self.without_history.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {
+        match self.without_history.try_update(Ordering::Relaxed, Ordering::Relaxed, less) {
             Ok(_) => Err(WatchError::Compacted { after }),
             Err(_) => self.store.watch(range, after).await,
         }
