@@ -19,7 +19,7 @@ pub struct ClientCredential {
 impl ClientCredential {
     /// A credential with a new key.
     pub fn generate(name: &str) -> Result<ClientCredential, PkiError> {
-        ClientCredential::certify(name, &KeyPair::generate()?)
+        ClientCredential::certify(name, &pki::generate_key()?)
     }
 
     /// A credential with an existing key.

@@ -130,6 +130,11 @@ pub fn end_of(der: &[u8]) -> Result<Wall, PkiError> {
     Ok(Validity::from_der(der)?.end)
 }
 
+/// Generates a P-256 key. rcgen's default differs, and all releases sign and verify events and commands only with P-256.
+pub fn generate_key() -> Result<KeyPair, PkiError> {
+    Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?)
+}
+
 fn read_validity(certificate: &X509Certificate<'_>) -> Validity {
     let convert =
         |time: ASN1Time| Wall::from_micros(u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1_000_000));
@@ -144,7 +149,7 @@ fn alternative_names<'a>(certificate: &'a X509Certificate<'a>) -> Result<&'a [Ge
 impl Authority {
     /// A new authority for the cell `cell` (a DNS name).
     pub fn create(world: &World, cell: &str) -> Result<Authority, PkiError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate_pem = authority_params(world, format!("Mainstay cell {cell}"))?.self_signed(&key)?.pem();
         Authority::load(cell, &certificate_pem, &key.serialize_pem())
     }
@@ -152,7 +157,7 @@ impl Authority {
     /// A new authority to replace this one, and a cross-certificate (PEM): the new key, certified by this authority.
     /// With it, clients that trust only this authority accept the certificates of the new one.
     pub fn create_successor(&self, world: &World) -> Result<(Authority, String), PkiError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         // Verifiers find an issuer by its name, so each authority has its own.
         let name = format!("Mainstay cell {} {}", self.cell, hex::encode(world.random::<4>()));
         let mut params = authority_params(world, name)?;
@@ -289,7 +294,7 @@ impl Authority {
         sans: Vec<SanType>,
         span: Duration,
     ) -> Result<IssuedCertificate, PkiError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate = leaf(common_name, sans, self.choose_validity(world, span))?.signed_by(&key, &self.issuer)?;
         Ok(IssuedCertificate { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
     }

@@ -14,7 +14,7 @@ mod request;
 mod trust;
 mod validity;
 
-pub use authority::{Authority, IssuedCertificate, PkiError, end_of};
+pub use authority::{Authority, IssuedCertificate, PkiError, end_of, generate_key};
 pub use encryption::{DecryptError, UNLOCK_BYTES, UnlockKey};
 pub use fingerprint::{KeyHash, fingerprint};
 pub use identity::{Identity, Role};

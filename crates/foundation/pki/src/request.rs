@@ -5,7 +5,7 @@
 
 use rcgen::{CertificateParams, CertificateSigningRequestParams, KeyPair, PublicKey, PublicKeyData};
 
-use crate::authority::PkiError;
+use crate::authority::{PkiError, generate_key};
 use crate::fingerprint::KeyHash;
 
 /// The maximum size of a request's text; ours are a tenth of that.
@@ -19,7 +19,7 @@ pub struct CertificateRequest {
 impl CertificateRequest {
     /// A new key pair, PEM. A secret: store it before requesting anything with it.
     pub fn generate_key() -> Result<String, PkiError> {
-        Ok(KeyPair::generate()?.serialize_pem())
+        Ok(generate_key()?.serialize_pem())
     }
 
     /// The request (PEM) for the key `key_pem`.
