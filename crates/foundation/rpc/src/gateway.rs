@@ -252,7 +252,7 @@ fn decode_headers(payload: &[u8]) -> Option<HeaderMap> {
     let mut headers = HeaderMap::new();
     for line in std::str::from_utf8(payload).ok()?.lines() {
         let (name, value) = line.split_once(':')?;
-        headers.try_append(HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?).ok()?;
+        headers.try_append(HeaderName::try_from(name).ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?).ok()?;
     }
     Some(headers)
 }

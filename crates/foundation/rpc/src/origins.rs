@@ -63,7 +63,7 @@ pub(crate) fn write(headers: &mut HeaderMap, origin: &Origin, action: &str) {
         ("unix_user", &actor.unix_user),
         ("access", access.map_or("", OperatorAccess::as_str)),
     ];
-    if let Ok(value) = HeaderValue::try_from(parts.join(";")) {
+    if let Ok(value) = HeaderValue::from_bytes(parts.join(";").as_bytes()) {
         headers.insert(HEADER, value);
         headers.insert(PERSON, encode_person(&person));
     }

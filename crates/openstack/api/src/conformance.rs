@@ -71,7 +71,7 @@ impl Family {
 
     async fn send(&self, case: &Case, key: &str, body: &Value) -> TestResponse {
         let mut request = Request::builder().method("POST").uri(&case.path).header("content-type", "application/json");
-        request = request.header(KEY, key);
+        request = request.header(KEY, key.as_bytes());
         if !case.token.is_empty() {
             request = request.header("x-auth-token", &case.token);
         }

@@ -23,6 +23,7 @@ pub mod fixture;
 pub mod json_limit;
 mod legacy_compute;
 pub mod list;
+pub mod location;
 pub mod microversion;
 mod normalize;
 pub mod once;

@@ -3,8 +3,8 @@
 use api::body::List;
 use api::{Body, Caller, Fault, Json, Path, RequestCx};
 use axum::response::{IntoResponse, Response};
+use http::StatusCode;
 use http::header::LOCATION;
-use http::{HeaderValue, StatusCode};
 use serde_json::{Value, json};
 use servers::{AcceptError, Server};
 
@@ -125,9 +125,7 @@ pub(crate) async fn add(
     change(&cloud, &cx, &caller, &id, "PUT /servers/{id}/tags/{tag}", add).await?;
     let mut response = StatusCode::CREATED.into_response();
     let location = format!("{}/compute/v2.1/servers/{id}/tags/{tag}", cx.platform.public_url);
-    if let Ok(location) = HeaderValue::from_str(&location) {
-        response.headers_mut().insert(LOCATION, location);
-    }
+    response.headers_mut().insert(LOCATION, api::location::encode(&location));
     Ok(response)
 }
 

@@ -14,7 +14,7 @@ const STYLE: &str = ":root{color-scheme:light dark}\
                      body{font:16px/1.5 system-ui;max-width:34rem;margin:15vh auto;padding:1rem;overflow-wrap:anywhere}";
 
 pub(super) fn redirect(url: &str) -> Response {
-    (StatusCode::FOUND, [(LOCATION, url), (CACHE_CONTROL, "no-store")]).into_response()
+    (StatusCode::FOUND, [(LOCATION, api::location::encode(url))], [(CACHE_CONTROL, "no-store")], ()).into_response()
 }
 
 /// Posts `token` to a dashboard.
