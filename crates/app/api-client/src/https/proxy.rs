@@ -12,9 +12,21 @@ pub fn select(url: &Url, environment: impl Fn(&str) -> Option<String>) -> anyhow
         return Ok(None);
     };
     let is_supported = |proxy: &Proxy| matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https);
-    let proxy = Proxy::new(&setting.address).ok().filter(is_supported);
+    let proxy = Proxy::new(&setting.address).ok().filter(is_supported).and_then(|proxy| force_tunnel(&proxy));
     // The value may contain a password.
     proxy.map(Some).with_context(|| format!("{} is not an HTTP proxy such as http://HOST:PORT", setting.variable))
+}
+
+/// Makes plain HTTP use `CONNECT` too, which is the only method that the manual requires of a proxy.
+fn force_tunnel(proxy: &Proxy) -> Option<Proxy> {
+    let mut builder = Proxy::builder(proxy.protocol()).host(proxy.host()).port(proxy.port()).force_tunnel(true);
+    if let Some(username) = proxy.username() {
+        builder = builder.username(username);
+    }
+    if let Some(password) = proxy.password() {
+        builder = builder.password(password);
+    }
+    builder.build().ok()
 }
 
 #[cfg(test)]
@@ -39,5 +51,14 @@ mod tests {
         }
         let socks = |name: &str| (name == "all_proxy").then(|| "socks5://proxy".to_owned());
         assert!(select(&"https://mirror/".parse().unwrap(), socks).is_err());
+    }
+
+    #[test]
+    fn tunnel_keeps_the_address_and_the_credentials() {
+        let environment = |name: &str| (name == "http_proxy").then(|| "http://user:p%40ss@[::1]:3128".to_owned());
+        let proxy = select(&"http://mirror/".parse().unwrap(), environment).unwrap().unwrap();
+        assert!(proxy.force_tunnel());
+        assert_eq!((proxy.host(), proxy.port()), ("[::1]", 3128));
+        assert_eq!((proxy.username(), proxy.password()), (Some("user"), Some("p@ss")));
     }
 }
