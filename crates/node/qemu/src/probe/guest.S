@@ -102,7 +102,7 @@ outs:   .byte   0x20, 0x11, 0x21, 0x20, 0x21, 0x04, 0x21, 0x01, 0x21, 0xfe, 0xa1
         .byte   0x43, 0x34, 0x40, 0x9c, 0x40, 0x2e
 outs_end:
 
-        .balign 8
+        .balign 8, 0                    # assemblers differ in their default padding
 gdt:    .quad   0, 0x00209a0000000000   # none, and code of 64 bits
 gdtr:   .word   15
         .long   0x7c00 + gdt - start
