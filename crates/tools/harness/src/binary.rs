@@ -43,14 +43,12 @@ pub fn target_dir() -> PathBuf {
     profile_dir().parent().expect("the profile is in the target directory").to_path_buf()
 }
 
-/// `target/PROFILE`. Programs are in it, and test executables in its subdirectory `deps`.
+/// `target/PROFILE`. Programs are in it, and test executables in its subdirectory `build/PACKAGE/HASH/out`.
 fn profile_dir() -> PathBuf {
-    let mut dir = std::env::current_exe().expect("the running executable has a path");
-    dir.pop();
-    if dir.ends_with("deps") {
-        dir.pop();
-    }
-    dir
+    let executable = std::env::current_exe().expect("the running executable has a path");
+    let dir = executable.parent().expect("an executable is in a directory");
+    let build_dir = dir.ancestors().nth(3).filter(|build| build.ends_with("build") && dir.ends_with("out"));
+    build_dir.and_then(Path::parent).unwrap_or(dir).to_path_buf()
 }
 
 fn find_built() -> PathBuf {
