@@ -69,7 +69,7 @@ async fn add(call: Call, DeferredBody(body): DeferredBody<MetadatumBody>) -> Res
 
 async fn respond_added(call: Call, Body(body): Body<MetadatumBody>) -> Response {
     let url = format!("{}/metadata/{}", call.link_to::<Secret>(call.param(0)), body.key.to_ascii_lowercase());
-    (StatusCode::CREATED, [(LOCATION, api::location::encode(&url))], encode(&body.key, &body.value)).into_response()
+    (StatusCode::CREATED, [(LOCATION, url)], encode(&body.key, &body.value)).into_response()
 }
 
 async fn show(call: Call) -> Result<Json<Value>, Fault> {
