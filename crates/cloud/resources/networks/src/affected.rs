@@ -76,6 +76,8 @@ pub struct Tracker {
     referencing: BTreeMap<GroupId, BTreeMap<NodeName, u32>>,
     /// The groups that a group's rules reference.
     remotes: BTreeMap<GroupId, Vec<GroupId>>,
+    /// The revision of each security group's record.
+    groups_modified: HashMap<GroupId, u64>,
     uplinks: Uplinks,
     interfaces: BTreeMap<RouterId, BTreeMap<NetworkId, u32>>,
     routers: BTreeMap<NetworkId, BTreeMap<RouterId, u32>>,
@@ -297,12 +299,12 @@ impl Tracker {
         self.on_node.get_key_value(node).map_or_else(|| node.into(), |(name, _)| Arc::clone(name))
     }
 
-    fn track(&mut self, port: Port) -> TrackedPort {
+    fn track(&mut self, port: Port, modified: u64) -> TrackedPort {
         let node = match port.subport() {
             Some(subport) => self.node_of(subport.parent),
             None => port.tap_node().map(|node| self.node_name(node)),
         };
-        self.profiles.track(port, node)
+        self.profiles.track(port, node, modified)
     }
 
     fn event(&mut self, event: &Event, out: &mut ChangeSet) {
@@ -400,7 +402,7 @@ impl Tracker {
 
     fn port(&mut self, id: PortId, port: Option<Port>, out: &mut ChangeSet) {
         let subport = port.as_ref().and_then(Port::subport);
-        let new = port.map(|port| self.track(port));
+        let new = port.map(|port| self.track(port, self.revision));
         self.replace_port(id, new, out);
         self.subport_changed(id, subport, out);
         self.follow_parent(id, out);
@@ -538,6 +540,10 @@ impl Tracker {
     }
 
     fn group(&mut self, id: GroupId, now: Option<&SecurityGroup>, out: &mut ChangeSet) {
+        match now {
+            Some(_) => self.groups_modified.insert(id, out.revision),
+            None => self.groups_modified.remove(&id),
+        };
         let before = self.remotes.remove(&id).unwrap_or_default();
         let rules = now.into_iter().flat_map(|group| &group.rules);
         let remotes = rules.filter_map(|rule| match rule.remote {

@@ -6,7 +6,8 @@
 //! share that number.
 //!
 //! Nodes that reconnect with their state are resynchronized one after another, because all of them do so when a
-//! coordinator restarts.
+//! coordinator restarts. The members of their groups are checked at once: the coordinator does not know which ports were
+//! deleted before, and a port outside their groups may get their addresses at any time.
 //!
 //! All coordinators watch the same records, and one push is enough. The first in the node's rendezvous order pushes,
 //! along with the revision that the node is then current to. Each further one waits longer than the previous, then queries
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::{OperationId, rendezvous};
-use networks::affected::{ChangeMark, NodeChanges, NodeName, Urgency};
+use networks::affected::{ChangeMark, NodeChanges, NodeName, Topic, Urgency};
 use world::Mono;
 use world::ids::uuid::Uuid;
 
@@ -60,11 +61,13 @@ pub(crate) struct Backlog {
     /// Whether it is not left to other coordinators.
     is_own: bool,
     deferrals: u32,
+    /// Whether it has only the groups of a delayed resynchronization. Its push does not make the node current.
+    pub(crate) is_member_check: bool,
 }
 
 impl Backlog {
     fn new(since: Mono, after: u64) -> Backlog {
-        Backlog { parts: NodeChanges::default(), after, since, is_own: false, deferrals: 0 }
+        Backlog { parts: NodeChanges::default(), after, since, is_own: false, deferrals: 0, is_member_check: false }
     }
 }
 
@@ -87,6 +90,8 @@ struct NodeQueue {
     is_busy: bool,
     /// The earliest time of a retry.
     not_before: Mono,
+    /// Since when the groups in its backlog are due, ahead of the rest.
+    member_check: Option<Mono>,
 }
 
 /// The nodes that wait for a call, by the time at which it is due.
@@ -107,6 +112,10 @@ impl Lanes {
     /// Updates the entry of `node`. `sweep` is the longest pause between sweeps.
     fn place(&mut self, node: &NodeName, queue: &mut NodeQueue, sweep: Duration) {
         let slot = queue.backlog.as_ref().filter(|_| !queue.is_busy).map(|backlog| {
+            // It is not staggered: it is small, and the first coordinator may have no session with this node.
+            if let Some(since) = queue.member_check {
+                return (Urgency::Prompt, since);
+            }
             let urgency = backlog.parts.mark.urgency;
             let stagger = if urgency == Urgency::Batched { STAGGER + sweep } else { STAGGER };
             let wait = stagger.saturating_mul(if backlog.is_own { 0 } else { queue.rank });
@@ -213,7 +222,21 @@ impl PushSchedule {
         let pause = self.pause_after(1) + self.pause_after(parts.networks.len()) / RESYNC_NETWORKS_PER_CALL;
         self.resyncs_paid_until = now + delay + pause;
         let since = now + delay.saturating_sub(RESYNC_CREDIT);
-        self.update(node, |queue| queue.backlog = Some(Backlog { parts, ..Backlog::new(since, after) }));
+        let has_groups = parts.summarized.iter().any(Topic::is_group);
+        self.update(node, |queue| {
+            queue.backlog = Some(Backlog { parts, ..Backlog::new(since, after) });
+            queue.member_check = (has_groups && since > now).then_some(now);
+        });
+    }
+
+    /// Adds the groups that have failed a member check. They are due at once, and the resynchronization stays delayed.
+    pub(crate) fn add_outdated_groups(&mut self, node: &NodeName, now: Mono, groups: BTreeSet<Topic>) {
+        self.update(node, |queue| {
+            if let Some(backlog) = &mut queue.backlog {
+                backlog.parts.complete.extend(groups);
+                queue.member_check = Some(now);
+            }
+        });
     }
 
     /// Ends the delay of a node's resynchronization.
@@ -246,6 +269,14 @@ impl PushSchedule {
         let mut call = None;
         self.update(&node, |queue| {
             queue.is_busy = true;
+            if let Some(since) = queue.member_check.take()
+                && let Some(rest) = &mut queue.backlog
+            {
+                let parts = rest.parts.split_off_groups();
+                let backlog = Backlog { parts, is_member_check: true, ..Backlog::new(since, rest.after) };
+                call = Some(DueCall { node: Arc::clone(&node), backlog, is_query: false });
+                return;
+            }
             call = queue.backlog.take().map(|backlog| {
                 let is_query = queue.rank > 0 && !backlog.is_own && backlog.parts.mark.revision != FORCE_PUSH;
                 DueCall { node: Arc::clone(&node), backlog, is_query }
@@ -269,7 +300,8 @@ impl PushSchedule {
 
     /// Ends a call that is to be repeated, not before `retry`.
     pub(crate) fn failed(&mut self, node: &NodeName, backlog: Backlog, now: Mono, retry: Mono) {
-        self.restore(node, Backlog { since: now, is_own: false, ..backlog }, retry);
+        // A member check is merged with its resynchronization, and the retry has both.
+        self.restore(node, Backlog { since: now, is_own: false, is_member_check: false, ..backlog }, retry);
     }
 
     /// Ends a query that found the node current to `known`, which does not include all of its backlog.
@@ -431,6 +463,27 @@ mod tests {
             assert!(drain(&mut schedule, start + ROUND * round) <= 40);
         }
         assert!(schedule.is_empty());
+    }
+
+    #[test]
+    fn failed_member_check_is_repeated_with_its_resync() {
+        let (mut schedule, nodes) = with_nodes(100);
+        let group = Topic::Group(networks::GroupId::from_uuid(Uuid::nil()));
+        let mark = ChangeMark { revision: 4, urgency: Urgency::Prompt };
+        let parts = NodeChanges { mark, underlay: true, summarized: [group].into(), ..NodeChanges::default() };
+        for node in &nodes {
+            schedule.add_resync(node, Mono::START, 4, parts.clone());
+        }
+        let calls = Vec::from_iter(std::iter::from_fn(|| schedule.take(Mono::START)));
+        assert_eq!(calls.len(), nodes.len());
+        let check = calls.into_iter().find(|call| call.node == nodes[99]).unwrap().backlog;
+        assert!(check.is_member_check && check.parts.summarized == parts.summarized && !check.parts.underlay);
+
+        schedule.failed(&nodes[99], check, Mono::START, Mono::START + ROUND);
+        assert!(schedule.take(Mono::START).is_none());
+        let retry = schedule.take(Mono::START + ROUND).unwrap().backlog;
+        assert!(!retry.is_member_check);
+        assert_eq!(retry.parts, parts);
     }
 
     #[test]

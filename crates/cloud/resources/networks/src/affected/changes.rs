@@ -17,6 +17,13 @@ pub enum Topic {
     Group(GroupId),
 }
 
+impl Topic {
+    /// Whether it is a group's.
+    pub fn is_group(&self) -> bool {
+        matches!(self, Topic::Group(_))
+    }
+}
+
 /// How soon a change must reach a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
@@ -87,10 +94,21 @@ impl NodeChanges {
         self.mark.merge(later.mark);
     }
 
+    /// Removes and returns the complete and the summarized groups. Differences remain, and are valid after those.
+    pub fn split_off_groups(&mut self) -> NodeChanges {
+        NodeChanges {
+            complete: self.complete.extract_if(.., Topic::is_group).collect(),
+            summarized: self.summarized.extract_if(.., Topic::is_group).collect(),
+            ..NodeChanges::default()
+        }
+    }
+
     pub(super) fn add_complete(&mut self, topic: Topic) {
-        match topic {
-            Topic::Group(group) => drop(self.unreferenced.remove(&group)),
-            Topic::Network(_) => {}
+        // The node still has its copy of that group, and has missed the urgent removals since its last reference.
+        if let Topic::Group(group) = topic
+            && self.unreferenced.remove(&group)
+        {
+            self.mark.urgency = Urgency::Prompt;
         }
         self.complete.insert(topic);
     }

@@ -24,7 +24,7 @@ use crate::subnet::Subnet;
 #[derive(Debug)]
 pub struct TrackedRecords {
     revision: u64,
-    groups: Vec<Bytes>,
+    groups: Vec<(Bytes, Revision)>,
     address_groups: Vec<(Bytes, Revision)>,
     networks: Vec<Bytes>,
     subnets: Vec<Bytes>,
@@ -44,7 +44,7 @@ impl TrackedRecords {
         };
         TrackedRecords {
             revision: reader.revision().as_u64(),
-            groups: all(SecurityGroup::all()),
+            groups: with_revisions(SecurityGroup::all()),
             address_groups: with_revisions(AddressGroup::all()),
             networks: all(Network::all()),
             subnets: all(Subnet::all()),
@@ -111,9 +111,10 @@ impl Tracker {
         let mut tracker = Tracker { revision, ports, ..Tracker::default() };
         let ignored = || ChangeSet { revision, ..ChangeSet::default() };
         let mut writes = LastWrites::default();
-        for bytes in records.groups {
+        for (bytes, modified) in records.groups {
             let group = SecurityGroup::decode(&bytes)?;
             tracker.group(group.id, Some(&group), &mut ignored());
+            tracker.groups_modified.insert(group.id, modified.as_u64());
         }
         for (bytes, modified) in records.address_groups {
             let group = AddressGroup::decode(&bytes)?;
@@ -167,12 +168,12 @@ impl Tracker {
             writes.note_port(&port, modified);
             self.qos.ports.note(port.id, port.qos_policy);
             if port.subport().is_some() {
-                subports.push(port);
+                subports.push((port, modified));
                 continue;
             }
             let node = port.tap_node().map(|node| names.get(node).cloned().unwrap_or_else(|| node.into()));
             names.extend(node.clone());
-            ports.push((port.id, self.profiles.track(port, node)));
+            ports.push((port.id, self.profiles.track(port, node, modified.as_u64())));
         }
         // Any order gives the same result. In this one, the indexes of a network stay in the CPU's cache, and a router
         // takes all nodes of a network in one pass.
@@ -181,10 +182,10 @@ impl Tracker {
             self.load_port(id, port);
         }
         // A subport is on the node of its parent, which is known by now.
-        for port in subports {
+        for (port, modified) in subports {
             let id = port.id;
             self.subports.note(id, port.subport());
-            let tracked = self.track(port);
+            let tracked = self.track(port, modified.as_u64());
             self.load_port(id, tracked);
         }
         Ok(())

@@ -38,6 +38,8 @@ pub(super) struct TrackedPort {
     pub(super) profile: Arc<Profile>,
     pub(super) node: Option<NodeName>,
     pub(super) mac: [u8; 6],
+    /// The revision of its record.
+    pub(super) modified: u64,
     /// The length of the addresses in `packed`.
     address_bytes: u16,
     /// Its packed addresses, then its host name if it is bound or a subport.
@@ -83,8 +85,8 @@ impl TrackedPort {
 pub(super) struct Profiles(BTreeSet<Arc<Profile>>);
 
 impl Profiles {
-    /// The tracked form of `port`, which is bound to `node`.
-    pub(super) fn track(&mut self, port: Port, node: Option<NodeName>) -> TrackedPort {
+    /// The tracked form of `port`, which is bound to `node` and was written at the revision `modified`.
+    pub(super) fn track(&mut self, port: Port, node: Option<NodeName>, modified: u64) -> TrackedPort {
         let mut packed = Vec::with_capacity(64);
         pack_addresses(port.fixed_ips.iter().map(|fixed| fixed.address), &mut packed);
         let address_bytes = u16::try_from(packed.len()).unwrap_or_default();
@@ -115,7 +117,8 @@ impl Profiles {
             gateway_of,
         };
         let profile = self.intern(profile);
-        TrackedPort { profile, node, mac: *port.mac.as_bytes(), address_bytes, packed: packed.as_slice().into() }
+        let mac = *port.mac.as_bytes();
+        TrackedPort { profile, node, mac, modified, address_bytes, packed: packed.as_slice().into() }
     }
 
     /// A port without a record or an address, by which `node` is a member of `network`.
@@ -132,7 +135,7 @@ impl Profiles {
             router: None,
             gateway_of: None,
         });
-        TrackedPort { profile, node: Some(node), mac, address_bytes: 0, packed: Box::default() }
+        TrackedPort { profile, node: Some(node), mac, modified: 0, address_bytes: 0, packed: Box::default() }
     }
 
     fn intern(&mut self, profile: Profile) -> Arc<Profile> {

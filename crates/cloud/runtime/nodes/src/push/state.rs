@@ -167,6 +167,10 @@ impl PushState {
         all.summarized = std::mem::take(&mut all.complete);
         all.summarized_ports = std::mem::take(&mut all.ports);
         self.schedule.add_resync(node, now, self.seen.as_u64(), all);
+        // A removed rule must not wait, although it predates this session.
+        if self.tracker.has_port_changes(node, session.synced_revision) {
+            self.schedule.expedite(node, now);
+        }
     }
 
     /// Schedules the unknown ports whose retry is due.
@@ -194,7 +198,8 @@ impl PushState {
         request.groups_gone = parts.unreferenced.iter().map(gone).collect();
         request.underlay =
             parts.underlay.then(|| (&self.endpoints.underlay_for(node, settings, revision.max(configured))).into());
-        let is_all = self.unknown_ports.get(node).is_none_or(|ports| ports.keys().all(|it| parts.ports.contains(it)));
+        let is_all = !backlog.is_member_check
+            && self.unknown_ports.get(node).is_none_or(|ports| ports.keys().all(|it| parts.ports.contains(it)));
         // The agent may have restarted since, and the new process lacks the state pushed to this one.
         let incarnation = self.connected.get(node).and_then(|session| session.incarnation).filter(|_| is_all);
         let mut routers = parts.routers.clone();
@@ -249,12 +254,18 @@ impl PushState {
         };
         self.schedule.succeeded(node);
         let sent = &backlog.parts;
-        self.note_unknown_ports(node, &(&sent.ports | &sent.summarized_ports), &skipped.unknown, now);
         // Only summaries and differences are repeated, so that a faulty agent cannot cause a loop.
         let ports = &skipped.ports & &sent.summarized_ports;
         let mut topics = skipped.topics;
         topics.retain(|topic| sent.differences.contains(topic) || sent.summarized.contains(topic));
         topics.retain(|topic| self.tracker.is_subscriber(*topic, node));
+        if backlog.is_member_check {
+            if !topics.is_empty() {
+                self.schedule.add_outdated_groups(node, now, topics);
+            }
+            return;
+        }
+        self.note_unknown_ports(node, &(&sent.ports | &sent.summarized_ports), &skipped.unknown, now);
         // After a mismatch, the next push completes the node's state and confirms it.
         if ports.is_empty() && topics.is_disjoint(&sent.summarized) {
             self.progress.applied(node, through);

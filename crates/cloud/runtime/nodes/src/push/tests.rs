@@ -3,6 +3,7 @@
 mod confirmations;
 mod dedicated_gateways;
 mod differences;
+mod members;
 mod routers;
 
 use names::Directory;

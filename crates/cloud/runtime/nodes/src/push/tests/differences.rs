@@ -1,22 +1,25 @@
 //! Tests of the updates that nodes receive for port locations and group members.
 
-use std::net::IpAddr;
 use std::ops::Range;
 
 use bytes::Bytes;
 use config::Document;
-use networks::{NetworkId, Networks, PortRequest, PortSecurity, Requester, ServerNeeds, Subnet};
+use networks::{NetworkId, Networks, PortRequest, Requester, ServerNeeds, Subnet};
 use node_spec::{GuestId, packed};
 use proto::agent::v1::shared_update::Subject;
 use tonic::server::{Grpc, UnaryService};
 use tonic_prost::ProstCodec;
 
+use super::members::GroupCopies;
 use super::*;
 
 /// The requests that a node has received.
 #[derive(Default)]
-struct AgentState {
-    requests: Vec<wire::ApplyNetworksRequest>,
+pub(super) struct AgentState {
+    pub(super) requests: Vec<wire::ApplyNetworksRequest>,
+    pub(super) groups: GroupCopies,
+    /// The revision up to which its state is complete.
+    known: u64,
     /// The revision of its copy of each network and group.
     revisions: BTreeMap<Bytes, u64>,
     dedicated_routers: BTreeSet<String>,
@@ -41,15 +44,29 @@ impl UnaryService<wire::ApplyNetworksRequest> for Agent {
         assert_eq!(request.update_digests, digests);
         let mut received = self.0.lock();
         for subject in subjects(&request) {
-            let (id, since, revision, behind) = match subject {
-                Subject::Locations(it) => (it.network, it.since, it.revision, &mut response.networks_behind),
-                Subject::Members(it) => (it.group, it.since, it.revision, &mut response.groups_behind),
+            let (id, since, revision, behind) = match &subject {
+                Subject::Locations(it) => (&it.network, it.since, it.revision, &mut response.networks_behind),
+                Subject::Members(it) => (&it.group, it.since, it.revision, &mut response.groups_behind),
             };
-            if since <= received.revisions.get(&id).copied().unwrap_or(0) {
-                received.revisions.insert(id, revision);
-            } else {
-                behind.push(id);
+            if since > received.revisions.get(id).copied().unwrap_or(0) {
+                behind.push(id.clone());
+                continue;
             }
+            received.revisions.insert(id.clone(), revision);
+            if let Subject::Members(update) = &subject {
+                received.groups.apply(update);
+            }
+        }
+        for summary in &request.group_summaries {
+            let revision = received.revisions.get(&summary.group).copied().unwrap_or(0);
+            if revision >= summary.since && received.groups.count(&summary.group) == summary.members {
+                received.revisions.insert(summary.group.clone(), summary.revision);
+            } else {
+                response.groups_behind.push(summary.group.clone());
+            }
+        }
+        if let Some(known) = &request.known {
+            received.known = known.revision;
         }
         for router in &request.routers {
             if router.gateway_network.is_empty() {
@@ -112,11 +129,38 @@ impl Cell {
         cell.set_format(format);
         cell.create(0..nodes).await;
         cell.connect_all_but(&[]);
+        cell.start_pusher(metadata).await;
+        cell
+    }
+
+    async fn start_pusher(&self, metadata: MetadataOf) {
         let coordinators = Arc::new(|| vec!["c".to_owned()]);
         let others = CellMembers { own: "c".to_owned(), coordinators, directory: Directory::new() };
-        let (ring, peers) = (Ring::new(&cell.world, "test"), Arc::clone(&cell.agents) as Arc<dyn Peers>);
-        start(&view.complete().await, &ring, &peers, &cell.sessions, &cell.settings, metadata, others);
-        cell
+        let ring = Ring::new(&self.world, "test");
+        let peers = Arc::clone(&self.agents) as Arc<dyn Peers>;
+        let view = self.cloud.view().complete().await;
+        start(&view, &ring, &peers, &self.sessions, &self.settings, metadata, others);
+    }
+
+    /// Ends all sessions, so that the coordinator's history reaches no node.
+    pub(super) fn stop_coordinator(&mut self) {
+        self.connect_all_but(&Vec::from_iter(self.agents.0.keys().cloned()));
+        self.sessions = NodeSessions::new();
+    }
+
+    /// Starts a coordinator without a history, to which all nodes connect with their state.
+    pub(super) async fn start_coordinator(&self) {
+        for (node, agent) in &self.agents.0 {
+            let initial = InitialGuests { synced_revision: agent.0.lock().known, ..InitialGuests::default() };
+            self.streams.lock().insert(node.clone(), self.sessions.arrived(node, "", Some(1), initial));
+        }
+        self.start_pusher(no_documents).await;
+    }
+
+    /// The nodes whose agent meets `condition`.
+    pub(super) fn find_nodes(&self, condition: impl Fn(&AgentState) -> bool) -> Vec<&str> {
+        let found = self.agents.0.iter().filter(|(_, agent)| condition(&agent.0.lock()));
+        found.map(|(node, _)| node.as_str()).collect()
     }
 
     /// Gives each node a new session, or none if it is `gone`.
@@ -136,8 +180,7 @@ impl Cell {
 
     /// The nodes that consider themselves dedicated gateway nodes.
     pub(super) fn list_dedicated_gateways(&self) -> Vec<&str> {
-        let dedicated = self.agents.0.iter().filter(|(_, agent)| !agent.0.lock().dedicated_routers.is_empty());
-        dedicated.map(|(node, _)| node.as_str()).collect()
+        self.find_nodes(|agent| !agent.dedicated_routers.is_empty())
     }
 
     /// Creates a server on each of these nodes.
@@ -150,7 +193,7 @@ impl Cell {
         }
     }
 
-    async fn create_ports(&self, needs: &ServerNeeds<'_>) -> Vec<Port> {
+    pub(super) async fn create_ports(&self, needs: &ServerNeeds<'_>) -> Vec<Port> {
         self.cloud.decide(&self.me, |plan| networks::server_ports(plan, needs, usize::MAX)).await.unwrap()
     }
 
@@ -213,47 +256,6 @@ fn busy_wide_network_is_pushed_in_few_sweeps() {
             assert!(updates.iter().all(|(is_complete, _)| !is_complete));
             assert_eq!(updates.iter().map(|(_, size)| size).sum::<usize>(), 2 * 50, "each change is sent once");
         }
-    });
-}
-
-/// Whether a push removes `address` from a group.
-fn removes_member(request: &wire::ApplyNetworksRequest, address: IpAddr) -> bool {
-    subjects(request).into_iter().any(|subject| match subject {
-        Subject::Members(wire::MemberUpdate { removed: Some(removed), .. }) => {
-            node_spec::MemberSet::try_from(&removed).unwrap().iter().any(|range| range.addr() == address)
-        }
-        Subject::Members(_) | Subject::Locations(_) => false,
-    })
-}
-
-#[test]
-fn reuse_of_an_address_removes_its_deleted_member_at_once() {
-    world_sim::run(async {
-        let cell = Cell::start(250, Format::CURRENT).await;
-        let member = GuestId::random(&cell.world);
-        let requests = [PortRequest::Network { network: cell.network, fixed_ip: None }];
-        let needs = ServerNeeds { node: Some("n1"), ..ServerNeeds::minimal(member, &requests) };
-        let address = cell.create_ports(&needs).await[0].fixed_ips[0].address;
-        cell.requests().await;
-        let has_removal = |agent: &&Agent| agent.0.lock().requests.iter().any(|it| removes_member(it, address));
-        let count_informed = || cell.agents.0.values().filter(has_removal).count();
-
-        // Two sweeps use up the credit, so the next one is more than a second away.
-        cell.create(0..1).await;
-        cell.world.sleep(GATHER).await;
-        cell.create(0..1).await;
-        cell.world.sleep(4 * GATHER).await;
-        let released = cell.cloud.read(|reader| networks::release_ports(reader, member, usize::MAX)).await.unwrap();
-        cell.cloud.view().store().commit(released.txn).await.unwrap();
-        cell.world.sleep(2 * GATHER).await;
-        assert_eq!(count_informed(), 0, "the deletion waits for a sweep");
-
-        let requests = [PortRequest::Network { network: cell.network, fixed_ip: Some(address) }];
-        let security = [PortSecurity { is_enabled: true, groups: Vec::new() }];
-        let outsider = ServerNeeds::minimal(GuestId::random(&cell.world), &requests);
-        cell.create_ports(&ServerNeeds { node: Some("n0"), security: &security, ..outsider }).await;
-        cell.world.sleep(2 * GATHER).await;
-        assert_eq!(count_informed(), 250, "on the outsider's node and on all others");
     });
 }
 
