@@ -14,6 +14,7 @@ mod limits;
 mod pages;
 mod repeats;
 mod starting;
+mod tags;
 mod volumes;
 mod wide;
 

@@ -7,6 +7,7 @@ pub(crate) mod schemas;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api::location::encode_segment;
 use api::paging::{next_url, no_marker};
 use api::time::rfc3339;
 use api::{Body, Caller, Dialect, Fault, Json, Param, Parameters, Path, QueryParams, Repeat, RequestCx, Routes};
@@ -210,7 +211,7 @@ async fn show(
 type CreateResponse = (StatusCode, [(HeaderName, String); 1], Json<Value>);
 
 fn created(cx: &RequestCx, namespace: &Namespace) -> CreateResponse {
-    let location = format!("{}/image{}", cx.platform.public_url, path(&forms::encoded(&namespace.name)));
+    let location = format!("{}/image{}", cx.platform.public_url, path(&encode_segment(&namespace.name)));
     (StatusCode::CREATED, [(header::LOCATION, location)], Json(Value::Object(details(namespace))))
 }
 

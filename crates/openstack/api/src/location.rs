@@ -6,15 +6,24 @@ use http::HeaderValue;
 
 /// Percent-encodes the bytes of `url` that a header or a URL cannot contain: spaces, controls and all beyond ASCII.
 pub fn encode(url: &str) -> HeaderValue {
-    let mut encoded = String::with_capacity(url.len());
-    for byte in url.bytes() {
-        if byte.is_ascii_graphic() {
+    HeaderValue::try_from(percent_encode(url, |byte| byte.is_ascii_graphic())).expect("the text is visible ASCII")
+}
+
+/// Percent-encodes a user's text for one segment of a path. Colons remain, as in `OS::Compute::Libvirt`.
+pub fn encode_segment(text: &str) -> String {
+    percent_encode(text, |byte| byte.is_ascii_alphanumeric() || b"-._~:".contains(&byte))
+}
+
+fn percent_encode(text: &str, is_plain: impl Fn(u8) -> bool) -> String {
+    let mut encoded = String::with_capacity(text.len());
+    for byte in text.bytes() {
+        if is_plain(byte) {
             encoded.push(char::from(byte));
         } else {
             write!(encoded, "%{byte:02X}").expect("a string accepts any text");
         }
     }
-    HeaderValue::try_from(encoded).expect("the text is visible ASCII")
+    encoded
 }
 
 #[cfg(test)]

@@ -124,7 +124,8 @@ pub(crate) async fn add(
     };
     change(&cloud, &cx, &caller, &id, "PUT /servers/{id}/tags/{tag}", add).await?;
     let mut response = StatusCode::CREATED.into_response();
-    let location = format!("{}/compute/v2.1/servers/{id}/tags/{tag}", cx.platform.public_url);
+    let segment = api::location::encode_segment(&tag);
+    let location = format!("{}/compute/v2.1/servers/{id}/tags/{segment}", cx.platform.public_url);
     response.headers_mut().insert(LOCATION, api::location::encode(&location));
     Ok(response)
 }

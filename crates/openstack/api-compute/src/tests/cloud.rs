@@ -109,6 +109,7 @@ impl store::double::Double for LossyStore {
 
 pub(super) struct TestResponse {
     pub(super) status: StatusCode,
+    pub(super) headers: http::HeaderMap,
     body: Value,
 }
 
@@ -214,7 +215,8 @@ impl Cloud {
         let response = self.router.clone().oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let body = body.collect().await.unwrap().to_bytes();
-        TestResponse { status: parts.status, body: serde_json::from_slice(&body).unwrap_or(Value::Null) }
+        let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
+        TestResponse { status: parts.status, headers: parts.headers, body }
     }
 
     pub(super) async fn get(&self, token: &str, version: &str, path: &str) -> TestResponse {
