@@ -86,23 +86,46 @@ impl Identity {
         // After the clock was set back, the device may agree with either time.
         let time = self.world.time();
         let times = [time.wall(), time.latest()];
+        let consume = |device: &mut UserCredential| {
+            // A passcode authenticates the user itself, which an application credential must not enable.
+            if !device.is(TOTP) || device.parent.is_some() {
+                return Ok(false);
+            }
+            let secret = totp::secret(&self.vault.decrypt(&device.id, &device.encrypted)?);
+            let mut used = totp::UsedSteps { last: device.used_step, gaps: device.unused_steps.clone() };
+            let step =
+                secret.and_then(|secret| times.iter().find_map(|now| totp::accepted(&secret, code, *now, &used)));
+            let Some(step) = step else { return Ok(false) };
+            used.insert(step);
+            device.used_step = used.last;
+            device.unused_steps = used.gaps;
+            Ok(true)
+        };
+        self.use_code(user, &consume).await
+    }
+
+    /// The same for a recovery code.
+    async fn use_recovery_code(&self, user: &User, code: &RecoveryCode) -> Result<Option<(String, Wall)>, LoginError> {
+        let consume = |device: &mut UserCredential| {
+            let hash = code.hash(&device.id);
+            let position = device.recovery_codes.iter().position(|stored| *stored == hash);
+            Ok(position.map(|position| device.recovery_codes.remove(position)).is_some())
+        };
+        self.use_code(user, &consume).await
+    }
+
+    /// Stores the first of the user's devices in which `consume` finds its code and marks it as used.
+    async fn use_code(
+        &self,
+        user: &User,
+        consume: &(dyn Fn(&mut UserCredential) -> Result<bool, crate::Error> + Sync),
+    ) -> Result<Option<(String, Wall)>, LoginError> {
         let without_hook = self.with_commit_hook(None);
         let this_use = Bytes::copy_from_slice(&self.world.random::<16>());
         let used = without_hook.change(|reader| {
             for found in reader.by::<UserCredential>(SECRETS_BY_USER, user.id.as_str()) {
                 let (mut device, revision) = found?;
-                // A passcode authenticates the user itself, which an application credential must not enable.
-                if !device.is(TOTP) || device.parent.is_some() {
-                    continue;
-                }
-                let secret = totp::secret(&self.vault.decrypt(&device.id, &device.encrypted)?);
-                let mut used = totp::UsedSteps { last: device.used_step, gaps: device.unused_steps };
-                let step =
-                    secret.and_then(|secret| times.iter().find_map(|now| totp::accepted(&secret, code, *now, &used)));
-                if let Some(step) = step {
-                    used.insert(step);
-                    device.used_step = used.last;
-                    device.unused_steps = used.gaps;
+                if consume(&mut device)? {
                     device.last_use = this_use.clone();
                     let mut txn = Txn::new();
                     txn.replace(device.key(), revision, device.encode());

@@ -4,14 +4,7 @@
 
 use bytes::Bytes;
 use ring::digest::{SHA256, digest};
-use store::{Hookable, Record, Txn};
-use world::{Wall, World};
-
-use super::LoginError;
-use crate::commit::Decision;
-use crate::index::SECRETS_BY_USER;
-use crate::record::{User, UserCredential};
-use crate::service::Identity;
+use world::World;
 
 /// The number of codes in a set.
 pub(super) const COUNT: usize = 10;
@@ -49,33 +42,6 @@ impl RecoveryCode {
     /// The stored form. The device's id is its salt.
     pub(super) fn hash(&self, device: &str) -> Bytes {
         Bytes::copy_from_slice(digest(&SHA256, &[device.as_bytes(), &self.0].concat()).as_ref())
-    }
-}
-
-impl Identity {
-    /// Consumes the code. Returns its TOTP credential, and the time from which that is valid.
-    pub(super) async fn use_recovery_code(
-        &self,
-        user: &User,
-        code: &RecoveryCode,
-    ) -> Result<Option<(String, Wall)>, LoginError> {
-        let without_hook = self.with_commit_hook(None);
-        let this_use = Bytes::copy_from_slice(&self.world.random::<16>());
-        let used = without_hook.change(|reader| {
-            for found in reader.by::<UserCredential>(SECRETS_BY_USER, user.id.as_str()) {
-                let (mut device, revision) = found?;
-                let hash = code.hash(&device.id);
-                if let Some(position) = device.recovery_codes.iter().position(|stored| *stored == hash) {
-                    device.recovery_codes.remove(position);
-                    device.last_use = this_use.clone();
-                    let mut txn = Txn::new();
-                    txn.replace(device.key(), revision, device.encode());
-                    return Decision::plain(txn, Some((device.id, device.valid_from)));
-                }
-            }
-            Decision::nothing(None)
-        });
-        Ok(used.await?)
     }
 }
 
