@@ -17,6 +17,8 @@ use telemetry::metrics::Metrics;
 use world::World;
 use world_sim::hurry::FastClock;
 
+const EVENT_WAIT_MAX: Duration = Duration::from_secs(60);
+
 fn draft(world: &World, kind: &str) -> Draft {
     let data = Map::from_iter([("name".to_owned(), json!("web"))]);
     Draft { kind: kind.to_owned(), subject: "7".to_owned(), at: world.wall(), data }
@@ -38,7 +40,7 @@ async fn signed_events_arrive_and_resume_after_restart() {
 
     let mut subscriber = server.subscribe(&credentials("ear"), "mainstay.c.mainstay.compute.>").await;
     bus.publish(draft(&world, "compute.instance.create.end"));
-    let (subject, bytes) = subscriber.next().await;
+    let (subject, bytes) = world.timeout(EVENT_WAIT_MAX, subscriber.next()).await.expect("the event arrives");
     assert_eq!(subject, "mainstay.c.mainstay.compute.instance.create.end");
     let probe = Probe::new(&world, vec![server.address()], &sender).unwrap();
     let mut certificate = None;
@@ -68,7 +70,7 @@ async fn signed_events_arrive_and_resume_after_restart() {
     let impostor = LocalBus::start(&world, &Metrics::default(), Signer::new(identity("two"), &sender), None);
     let mut impostor_events = impostor.subscribe().unwrap();
     impostor.publish(draft(&world, "image.update"));
-    let forged = impostor_events.recv().await.unwrap();
+    let forged = world.timeout(EVENT_WAIT_MAX, impostor_events.recv()).await.expect("the event arrives").unwrap();
     assert!(matches!(check(&forged), Err(VerifyError::Source { .. })));
 
     // Publishing does not block while the server is down, and later events arrive after its restart.
@@ -84,7 +86,7 @@ async fn signed_events_arrive_and_resume_after_restart() {
             }
         }
     };
-    let (_, bytes) = world.timeout(Duration::from_secs(60), later).await.expect("delivery resumes");
+    let (_, bytes) = world.timeout(EVENT_WAIT_MAX, later).await.expect("delivery resumes");
     assert!(check(&Event::read(&bytes).unwrap()).is_ok());
     drop(Arc::clone(&bus));
 }
@@ -105,7 +107,8 @@ async fn idle_client_leaves_a_stopped_server() {
     let nats = Nats::start(&world, "c.mainstay", servers, &credentials).unwrap();
     let bus = LocalBus::start(&world, &Metrics::default(), Signer::new(identity, &credentials), Some(nats));
     bus.publish(draft(&world, "image.create"));
-    assert_eq!(at_first.next().await.0, "mainstay.c.mainstay.image.create");
+    let (subject, _) = real.timeout(EVENT_WAIT_MAX, at_first.next()).await.expect("the event arrives");
+    assert_eq!(subject, "mainstay.c.mainstay.image.create");
 
     let second = Server::start(&world, &authority, port);
     let mut at_second = second.subscribe(&credentials, "mainstay.>").await;
@@ -117,6 +120,6 @@ async fn idle_client_leaves_a_stopped_server() {
         clock.while_waiting(world.sleep(Duration::from_secs(1))).await;
     }
     bus.publish(draft(&world, "image.delete"));
-    let (subject, _) = real.timeout(Duration::from_secs(60), at_second.next()).await.expect("the event is not lost");
+    let (subject, _) = real.timeout(EVENT_WAIT_MAX, at_second.next()).await.expect("the event is not lost");
     assert_eq!(subject, "mainstay.c.mainstay.image.delete");
 }

@@ -32,7 +32,7 @@ class Response:
 
 
 class Connection:
-    """A connection that serves many requests, and waits as a 429 tells it to."""
+    """A connection that serves many requests, and repeats each after a 429, for at most `TIMEOUT_SECONDS`."""
 
     def __init__(self, url: str, ca: Path) -> None:
         self.http = connect(url, ca)
@@ -44,6 +44,7 @@ class Connection:
         if method == "PATCH" and path.startswith("/image"):
             content_type = "application/openstack-images-v2.1-json-patch"
         content = body if body is None or isinstance(body, bytes) else json.dumps(body)
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while True:
             # An idle connection is readable once its peer has closed it.
             is_closed = self.http.sock and select.select([self.http.sock], [], [], 0)[0]
@@ -52,7 +53,7 @@ class Connection:
             self.http.request(method, path, content, {"Content-Type": content_type, **headers})
             response = read_response(self.http)
             self.last_used = time.monotonic()
-            if response.status != 429:
+            if response.status != 429 or self.last_used > deadline:
                 return response
             time.sleep(int(response.headers["Retry-After"]))
 
