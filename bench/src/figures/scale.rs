@@ -26,6 +26,8 @@ use testbed::Testbed;
 const NODES: usize = 5_000;
 const PROJECTS: usize = 20_000;
 const SERVERS: usize = 500_000;
+/// The most servers for which the manual plans a cell.
+const SUPPORTED_SERVERS: usize = 200_000;
 const LISTS: usize = 9;
 /// The time for pushes, compactions and the audit log to finish before the cell counts as idle.
 const SETTLE: Duration = Duration::from_secs(15);
@@ -55,6 +57,8 @@ pub enum Layout {
     ThreeApis,
     /// A tenth of the size, on etcd.
     Tenth,
+    /// All nodes and projects with 200,000 servers, on etcd: the largest cell that the manual describes.
+    Largest,
     /// The full size, on etcd.
     Full,
 }
@@ -69,7 +73,15 @@ impl Layout {
     }
 
     fn divisor(self) -> usize {
-        if self == Layout::Full { 1 } else { 10 }
+        match self {
+            Layout::Embedded | Layout::ThreeApis | Layout::Tenth => 10,
+            Layout::Largest | Layout::Full => 1,
+        }
+    }
+
+    /// The number of servers, before the division.
+    fn servers(self) -> usize {
+        if self == Layout::Largest { SUPPORTED_SERVERS } else { SERVERS }
     }
 
     fn label(self) -> &'static str {
@@ -77,6 +89,7 @@ impl Layout {
             Layout::Embedded => "tenth, embedded",
             Layout::ThreeApis => "tenth, three APIs",
             Layout::Tenth => "tenth",
+            Layout::Largest => "largest",
             Layout::Full => "full",
         }
     }
@@ -98,7 +111,7 @@ pub async fn measure(settings: &Settings) -> anyhow::Result<Vec<Row>> {
                 let row = Row::new("rate beside the embedded store", rate, "/s").aim(Aim::OfPeer(0.5));
                 report.add(row.peer(&[rate], &[embedded]));
             }
-            (Layout::ThreeApis | Layout::Tenth | Layout::Full, _, _) => {}
+            (Layout::ThreeApis | Layout::Tenth | Layout::Largest | Layout::Full, _, _) => {}
         }
         rows.extend(report.rows);
         failed_phases.extend(report.failed_phases);
@@ -139,7 +152,7 @@ impl Report {
 /// Measures one layout, and returns its creates per second.
 async fn one(settings: &Settings, report: &mut Report) -> anyhow::Result<Option<f64>> {
     let divisor = report.layout.divisor() * settings.shrink.get();
-    let [nodes, projects, servers] = [NODES, PROJECTS, SERVERS].map(|full| full.div_ceil(divisor));
+    let [nodes, projects, servers] = [NODES, PROJECTS, report.layout.servers()].map(|full| full.div_ceil(divisor));
     let mut testbed = Testbed::start(settings, report.layout.apis()).await?;
     let begun = Instant::now();
     testbed.start_agents(nodes).await?;

@@ -349,11 +349,11 @@ pub const SECTIONS: &[Section] = &[
         name: "full-size",
         title: "The full size",
         method: &[
-            "5,000 fake nodes and 500,000 servers in 20,000 projects need up to an hour, and more than 23 GiB of",
-            "memory, half of it for the agents. They are measured only with `--page --section full-size`.",
-            "[Sizing](../operator/sizing.md#size-of-a-cell) gives the largest cell that was tested.",
+            "The full size is 5,000 fake nodes and 500,000 servers in 20,000 projects. It needs more than 23 GiB of",
+            "memory, half of it for the agents. This cell has 200,000 servers, the [tested",
+            "limit](../operator/sizing.md#size-of-a-cell). It is measured only with `--page --section full-size`.",
         ],
-        runs: &[Run::new("scale --layout full --phase lists,idle,restart --restarts 1", Subject::Binary)
+        runs: &[Run::new("scale --layout largest --phase lists,idle,restart --restarts 1", Subject::Binary)
             .omit(&["setup of", "CPU per create"])],
         is_default: false,
     },
