@@ -166,7 +166,11 @@ async fn polled_when_woken<T>(future: impl Future<Output = T>) -> T {
 /// The cryptography of all TLS connections and certificate checks.
 #[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/internals/trust.md)")]
 pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    use rustls::crypto::ring::{default_provider, kx_group};
+    // The library prefers P-384, which is slow in ring, and every coordinator connects to every node. Our certificates
+    // have P-256 keys, so that group would add no strength.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(rustls::crypto::CryptoProvider { kx_groups, ..default_provider() })
 }
 
 impl Credentials {
