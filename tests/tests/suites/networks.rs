@@ -4,6 +4,7 @@
 
 mod balancer;
 mod failures;
+mod groups;
 mod https;
 mod kubernetes;
 mod migration;
@@ -57,6 +58,7 @@ fn servers_on_three_hosts_stay_reachable() {
     migration::snat_connection_survives(&outside, &tenant, web_2, &[n1, n3, n2]);
     failures::agents_are_killed(&mut rig, &nodes, &tenant, &created);
     failures::control_is_down(&mut rig, &control, &tenant, &created);
+    groups::reused_address_is_no_member(&mut rig, &control, &tenant, web_1, web_2);
     failures::floating_ip_is_reassociated(&tenant, &created);
     failures::overlay_port_is_blocked(&rig, &control, &nodes[1], &tenant, &created);
     failures::gateway_node_fails(&mut rig, &outside, &control, &nodes, &tenant, &created);
