@@ -93,7 +93,7 @@ pub struct PortSummary {
 impl PortSummary {
     /// Whether `copy` is current.
     pub fn matches(&self, copy: &VersionedState<PortState>) -> bool {
-        // Disassociating a floating IP does not write the port's record.
+        // Only a port without floating IPs has a summary.
         self.span.is_reached_by(copy.revision) && copy.value.floating.is_empty()
     }
 }

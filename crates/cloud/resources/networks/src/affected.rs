@@ -27,6 +27,7 @@ mod topics;
 mod tracked;
 mod trunks;
 mod uplinks;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -61,6 +62,7 @@ use topics::{Subject, Topics};
 use tracked::{Profiles, TrackedPort};
 use trunks::Subports;
 use uplinks::Uplinks;
+use writes::{Described, ResourceWrites};
 
 /// Tracks the locations and group memberships of ports.
 #[derive(Debug, Default)]
@@ -76,8 +78,7 @@ pub struct Tracker {
     referencing: BTreeMap<GroupId, BTreeMap<NodeName, u32>>,
     /// The groups that a group's rules reference.
     remotes: BTreeMap<GroupId, Vec<GroupId>>,
-    /// The revision of each security group's record.
-    groups_modified: HashMap<GroupId, u64>,
+    writes: ResourceWrites,
     uplinks: Uplinks,
     interfaces: BTreeMap<RouterId, BTreeMap<NetworkId, u32>>,
     routers: BTreeMap<NetworkId, BTreeMap<RouterId, u32>>,
@@ -309,6 +310,7 @@ impl Tracker {
 
     fn event(&mut self, event: &Event, out: &mut ChangeSet) {
         let bytes = event.entry.as_ref().and_then(store::Entry::record);
+        let written = bytes.map(|_| self.revision);
         if let Some(id) = id_of::<Port, PortId>(&event.key) {
             if let Ok(port) = bytes.map(|bytes| Port::decode(bytes)).transpose() {
                 self.qos.ports.note(id, port.as_ref().and_then(|port| port.qos_policy));
@@ -316,6 +318,7 @@ impl Tracker {
             }
         } else if let Some(id) = id_of::<SecurityGroup, GroupId>(&event.key) {
             let group = bytes.and_then(|bytes| SecurityGroup::decode(bytes).ok());
+            self.writes.note(Described::Group(id), written);
             self.group(id, group.as_ref(), out);
         } else if let Some(id) = id_of::<AddressGroup, AddressGroupId>(&event.key) {
             if let Ok(group) = bytes.map(|bytes| AddressGroup::decode(bytes)).transpose() {
@@ -326,10 +329,12 @@ impl Tracker {
                 self.set_network_qos(id, network.as_ref().and_then(|network| network.qos_policy), out);
                 self.uplinks.network(id, network, out);
             }
+            self.writes.note(Described::Network(id), written);
             self.network_and_ports(id, out);
         } else if let Some(id) = id_of::<Subnet, SubnetId>(&event.key) {
             let subnet = bytes.map(|bytes| Subnet::decode(bytes)).transpose().ok();
             if let Some(network) = subnet.and_then(|subnet| self.uplinks.subnet(id, subnet.as_ref(), out)) {
+                self.writes.note_part(Described::Network(network), self.revision);
                 self.network_and_ports(network, out);
             }
         } else if let Some(id) = id_of::<Router, RouterId>(&event.key) {
@@ -337,6 +342,7 @@ impl Tracker {
                 self.qos.note_router(id, router.as_ref());
                 self.release_router(router.as_ref(), out);
             }
+            self.writes.note(Described::Router(id), written);
             for network in self.joined_by(id) {
                 self.network(network, out);
             }
@@ -371,6 +377,7 @@ impl Tracker {
             return;
         }
         for (port, router) in before.into_iter().chain(now) {
+            self.writes.note_part(Described::Router(router), self.revision);
             self.resend_association(port, router, out);
         }
         if let Some(target) = now {
@@ -411,7 +418,9 @@ impl Tracker {
     fn replace_port(&mut self, id: PortId, new: Option<TrackedPort>, out: &mut ChangeSet) {
         let old = self.ports.remove(&id);
         let (before, now) = (old.as_ref(), new.as_ref());
-        for profile in before.into_iter().chain(now).map(|port| &port.profile) {
+        for port in before.into_iter().chain(now) {
+            let profile = &port.profile;
+            self.writes.note_port(port, self.revision);
             if let Some(router) = profile.gateway_of {
                 out.router(router, Urgency::Prompt);
                 out.router_nodes.insert(router);
@@ -540,10 +549,6 @@ impl Tracker {
     }
 
     fn group(&mut self, id: GroupId, now: Option<&SecurityGroup>, out: &mut ChangeSet) {
-        match now {
-            Some(_) => self.groups_modified.insert(id, out.revision),
-            None => self.groups_modified.remove(&id),
-        };
         let before = self.remotes.remove(&id).unwrap_or_default();
         let rules = now.into_iter().flat_map(|group| &group.rules);
         let remotes = rules.filter_map(|rule| match rule.remote {

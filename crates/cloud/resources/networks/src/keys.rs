@@ -93,10 +93,13 @@ pub fn shared_network(name: &str) -> Key {
     Key::from(format!("net-shared/{name}"))
 }
 
+/// The prefix of the keys of [`floating_use`].
+pub const FLOATING_USES: &str = "fip-use/";
+
 /// The number of floating IPs associated through a router. Its revision changes with every change of their
 /// associations.
 pub fn floating_use(router: RouterId) -> Key {
-    Key::from(format!("fip-use/{router}"))
+    Key::from(format!("{FLOATING_USES}{router}"))
 }
 
 /// The network that uses this provider segment.

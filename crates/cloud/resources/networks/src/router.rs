@@ -329,6 +329,10 @@ pub fn remove_interface(
     } else {
         quota::release(&mut plan.txn, &port.standard.project, Resource::Port, 1);
         port::remove(&mut plan.txn, &port, port_revision);
+        // Nothing else would show a restarted coordinator that the nodes of this network have lost a router.
+        if let Some((network, revision)) = plan.reader.get::<Network>(&port.network)? {
+            plan.txn.replace(network.key(), revision, network.encode());
+        }
     }
     touch(plan, &router, revision);
     Ok((router, port, subnet))

@@ -211,6 +211,7 @@ impl PushSchedule {
             let backlog = queue.backlog.get_or_insert_with(|| Backlog::new(now, after));
             change(&mut backlog.parts);
             backlog.parts.mark = ChangeMark { revision: FORCE_PUSH, urgency: Urgency::Prompt };
+            backlog.since = backlog.since.min(now);
             backlog.is_own = true;
         });
     }
@@ -222,10 +223,10 @@ impl PushSchedule {
         let pause = self.pause_after(1) + self.pause_after(parts.networks.len()) / RESYNC_NETWORKS_PER_CALL;
         self.resyncs_paid_until = now + delay + pause;
         let since = now + delay.saturating_sub(RESYNC_CREDIT);
-        let has_groups = parts.summarized.iter().any(Topic::is_group);
         self.update(node, |queue| {
             queue.backlog = Some(Backlog { parts, ..Backlog::new(since, after) });
-            queue.member_check = (has_groups && since > now).then_some(now);
+            // Also without groups: the answer names the routers whose dedicated gateway node it still considers itself.
+            queue.member_check = (since > now).then_some(now);
         });
     }
 
@@ -455,7 +456,10 @@ mod tests {
             schedule.add_resync(node, start, 4, NodeChanges { mark, ..NodeChanges::default() });
             change(&mut schedule, node, start, 5, Urgency::Batched);
         }
-        assert_eq!(drain(&mut schedule, start), 41);
+        let calls = Vec::from_iter(std::iter::from_fn(|| schedule.take(start)));
+        calls.iter().for_each(|call| schedule.succeeded(&call.node));
+        assert_eq!(calls.len(), nodes.len());
+        assert_eq!(calls.iter().filter(|call| !call.backlog.is_member_check).count(), 41);
         change(&mut schedule, &nodes[998], start, 6, Urgency::Prompt);
         schedule.expedite(&nodes[999], start);
         assert_eq!(drain(&mut schedule, start), 2);

@@ -2,6 +2,7 @@
 
 use super::Tracker;
 use super::changes::{ChangeSet, Urgency};
+use super::writes::Described;
 use crate::name::{FloatingIpId, RouterId};
 
 impl Tracker {
@@ -12,6 +13,7 @@ impl Tracker {
             None => self.forwarding.remove(&id),
         };
         for router in before.into_iter().chain(now) {
+            self.writes.note_part(Described::Router(router), self.revision);
             out.router(router, Urgency::Prompt);
         }
         if let Some(node) = now.filter(|_| before != now).and_then(|router| self.gateway_node(router).cloned()) {

@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
-use store::{KeyRange, Reader, Record, Revision};
+use store::{Key, KeyRange, Reader, Record, Revision};
 
 use super::Tracker;
 use super::changes::{ChangeSet, NodeName, Topic};
 use super::tracked::TrackedPort;
+use super::writes::Described;
 use crate::address_group::AddressGroup;
 use crate::error::NetError;
 use crate::floating::FloatingIp;
 use crate::group::SecurityGroup;
+use crate::keys;
 use crate::name::{NetworkId, PortId};
 use crate::network::Network;
 use crate::port::{Holder, Port};
@@ -26,11 +28,13 @@ pub struct TrackedRecords {
     revision: u64,
     groups: Vec<(Bytes, Revision)>,
     address_groups: Vec<(Bytes, Revision)>,
-    networks: Vec<Bytes>,
-    subnets: Vec<Bytes>,
+    networks: Vec<(Bytes, Revision)>,
+    subnets: Vec<(Bytes, Revision)>,
     ports: Vec<(Bytes, Revision)>,
-    floating_ips: Vec<Bytes>,
-    routers: Vec<Bytes>,
+    floating_ips: Vec<(Bytes, Revision)>,
+    routers: Vec<(Bytes, Revision)>,
+    /// The keys of the routers' [counters](keys::floating_use), which outlast a deleted floating IP.
+    floating_uses: HashMap<Key, Revision>,
     qos_policies: Vec<Bytes>,
     router_nodes: Vec<(Bytes, Revision)>,
 }
@@ -42,15 +46,17 @@ impl TrackedRecords {
         let with_revisions = |table: KeyRange| {
             reader.range(table).filter_map(|(_, entry)| Some((entry.record()?.clone(), entry.modified))).collect()
         };
+        let floating_uses = reader.range(KeyRange::prefix(keys::FLOATING_USES.as_bytes()));
         TrackedRecords {
             revision: reader.revision().as_u64(),
             groups: with_revisions(SecurityGroup::all()),
             address_groups: with_revisions(AddressGroup::all()),
-            networks: all(Network::all()),
-            subnets: all(Subnet::all()),
+            networks: with_revisions(Network::all()),
+            subnets: with_revisions(Subnet::all()),
             ports: with_revisions(Port::all()),
-            floating_ips: all(FloatingIp::all()),
-            routers: all(Router::all()),
+            floating_ips: with_revisions(FloatingIp::all()),
+            routers: with_revisions(Router::all()),
+            floating_uses: floating_uses.map(|(key, entry)| (key.clone(), entry.modified)).collect(),
             qos_policies: all(QosPolicy::all()),
             router_nodes: with_revisions(RouterNodes::all()),
         }
@@ -114,30 +120,40 @@ impl Tracker {
         for (bytes, modified) in records.groups {
             let group = SecurityGroup::decode(&bytes)?;
             tracker.group(group.id, Some(&group), &mut ignored());
-            tracker.groups_modified.insert(group.id, modified.as_u64());
+            tracker.writes.note(Described::Group(group.id), Some(modified.as_u64()));
         }
         for (bytes, modified) in records.address_groups {
             let group = AddressGroup::decode(&bytes)?;
             writes.note(Topic::Group(group.id.on_nodes()), modified);
             tracker.topics.set_addresses(group.id.on_nodes(), &group.addresses, &mut ignored());
         }
-        for network in records.networks.iter().filter_map(|bytes| Network::decode(bytes).ok()) {
+        for (bytes, modified) in records.networks {
+            let Ok(network) = Network::decode(&bytes) else { continue };
+            tracker.writes.note(Described::Network(network.id), Some(modified.as_u64()));
             tracker.qos.networks.note(network.id, network.qos_policy);
             tracker.uplinks.network(network.id, Some(network), &mut ignored());
         }
-        for bytes in records.subnets {
+        for (bytes, modified) in records.subnets {
             let subnet = Subnet::decode(&bytes)?;
+            tracker.writes.note_part(Described::Network(subnet.network), modified.as_u64());
             tracker.uplinks.subnet(subnet.id, Some(&subnet), &mut ignored());
         }
+        for (bytes, modified) in records.routers {
+            let Ok(router) = Router::decode(&bytes) else { continue };
+            let floating_use = records.floating_uses.get(&keys::floating_use(router.id));
+            let last = floating_use.map_or(modified, |counted| modified.max(*counted));
+            tracker.writes.note(Described::Router(router.id), Some(last.as_u64()));
+            tracker.qos.note_router(router.id, Some(&router));
+        }
         tracker.load_ports(records.ports, &mut writes)?;
-        for bytes in records.floating_ips {
+        for (bytes, modified) in records.floating_ips {
             let ip = FloatingIp::decode(&bytes)?;
+            if let Some(router) = ip.forwarding_router() {
+                tracker.writes.note_part(Described::Router(router), modified.as_u64());
+            }
             tracker.qos.note_floating_ip(ip.id, Some(&ip));
             tracker.forwarding.extend(ip.forwarding_router().map(|router| (ip.id, router)));
             tracker.floating.note(ip.id, ip.live_target().map(|to| (to.port, to.router)));
-        }
-        for router in records.routers.iter().filter_map(|bytes| Router::decode(bytes).ok()) {
-            tracker.qos.note_router(router.id, Some(&router));
         }
         for policy in records.qos_policies.iter().filter_map(|bytes| QosPolicy::decode(bytes).ok()) {
             tracker.qos.note_policy(policy.id, Some(&policy));
@@ -193,6 +209,7 @@ impl Tracker {
 
     fn load_port(&mut self, id: PortId, port: TrackedPort) {
         let mut ignored = ChangeSet { revision: self.revision, ..ChangeSet::default() };
+        self.writes.note_port(&port, port.modified);
         self.count_port(id, None, Some(&port), &mut ignored);
         self.ports.insert(id, port);
     }

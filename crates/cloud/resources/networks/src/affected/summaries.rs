@@ -33,14 +33,6 @@ impl Tracker {
         })
     }
 
-    /// Whether a port of `node`, or one of its security groups, was written after `revision`.
-    pub fn has_port_changes(&self, node: &str, revision: u64) -> bool {
-        self.ports_on(node).any(|(_, port)| {
-            let mut groups = port.profile.groups.iter().filter_map(|group| self.groups_modified.get(group));
-            port.modified > revision || groups.any(|modified| *modified > revision)
-        })
-    }
-
     /// The number of ports that `network` has on other nodes than `node`.
     pub fn count_remote_ports(&self, network: NetworkId, node: &str) -> u64 {
         self.topics.count_remote_ports(network, node)

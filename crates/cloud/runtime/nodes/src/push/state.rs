@@ -167,8 +167,8 @@ impl PushState {
         all.summarized = std::mem::take(&mut all.complete);
         all.summarized_ports = std::mem::take(&mut all.ports);
         self.schedule.add_resync(node, now, self.seen.as_u64(), all);
-        // A removed rule must not wait, although it predates this session.
-        if self.tracker.has_port_changes(node, session.synced_revision) {
+        // A removed rule, route or external address must not wait, although it predates this session.
+        if self.tracker.has_own_changes(node, session.synced_revision) {
             self.schedule.expedite(node, now);
         }
     }

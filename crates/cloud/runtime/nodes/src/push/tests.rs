@@ -4,6 +4,7 @@ mod confirmations;
 mod dedicated_gateways;
 mod differences;
 mod members;
+mod missed_changes;
 mod routers;
 
 use names::Directory;

@@ -13,9 +13,9 @@ use crate::enrol::enrol;
 
 const PHYSNETS: &str = "outer:br-ex";
 
-/// Three nodes without bridges, and a router with a gateway. Only n0 has a server.
-async fn start_cell(format: Format) -> Cell {
-    let cell = Cell::start(3, format).await;
+/// Nodes without bridges, and a router with a gateway. Only n0 has a server.
+pub(super) async fn start_cell(nodes: usize, format: Format) -> Cell {
+    let cell = Cell::start_empty(nodes, format).await;
     let slot = |key: &str| Slot { key: key.into(), scope: Scope::Cell };
     let request = ChangeRequest::Set(slot("network.physnets"), PHYSNETS.into());
     config::change(&cell.world, cell.cloud.view(), "me", &request).await.unwrap();
@@ -23,11 +23,10 @@ async fn start_cell(format: Format) -> Cell {
         .map(|(key, text)| (slot(key), StoredValue { schema: 1, text: text.into() }));
     let revision = cell.settings.revision() + 1;
     cell.settings.take(Document { revision, format, values: values.into(), ..Document::default() });
-    for node in 0..3 {
-        report_bridges(&cell, node, "").await;
+    for node in 0..nodes {
+        report_bridges(&cell, &format!("n{node}"), "").await;
     }
-    leave(&cell, "n1").await;
-    leave(&cell, "n2").await;
+    cell.create(0..1).await;
 
     let subnet = cell.cloud.read(|reader| Ok(reader.all::<Subnet>().next().unwrap()?.0.id)).await.unwrap();
     let provider = Some(Provider { physical: "outer".into(), vlan: None });
@@ -40,13 +39,13 @@ async fn start_cell(format: Format) -> Cell {
     cell
 }
 
-async fn report_bridges(cell: &Cell, node: usize, bridges: &str) {
+pub(super) async fn report_bridges(cell: &Cell, node: &str, bridges: &str) {
     let request = SessionRequest {
-        endpoint: format!("192.0.2.1{node}:5010"),
+        endpoint: format!("192.0.2.{}:5010", node.trim_start_matches('n')),
         facts: [("bridges".to_owned(), bridges.to_owned())].into(),
         ..SessionRequest::default()
     };
-    enrol(&cell.world, cell.cloud.view(), &cell.settings, &format!("n{node}"), &request).await.unwrap();
+    enrol(&cell.world, cell.cloud.view(), &cell.settings, node, &request).await.unwrap();
 }
 
 /// The stored gateway node, once all changes are pushed.
@@ -59,16 +58,16 @@ async fn read_gateway_node(cell: &Cell) -> Option<String> {
 #[test]
 fn node_without_servers_becomes_the_gateway_node() {
     world_sim::run(async {
-        let cell = start_cell(Format::V4).await;
+        let cell = start_cell(3, Format::V4).await;
         assert_eq!(read_gateway_node(&cell).await, None);
-        report_bridges(&cell, 1, "br-ex").await;
+        report_bridges(&cell, "n1", "br-ex").await;
         assert_eq!(read_gateway_node(&cell).await.as_deref(), Some("n1"));
         assert_eq!(cell.list_dedicated_gateways(), ["n1"]);
         cell.connect_all_but(&["n1".to_owned()]);
         assert_eq!(read_gateway_node(&cell).await.as_deref(), Some("n1"), "no node can replace it");
         cell.connect_all_but(&[]);
 
-        report_bridges(&cell, 2, "br-ex").await;
+        report_bridges(&cell, "n2", "br-ex").await;
         assert_eq!(read_gateway_node(&cell).await.as_deref(), Some("n1"));
         cell.connect_all_but(&["n1".to_owned()]);
         assert_eq!(read_gateway_node(&cell).await.as_deref(), Some("n2"));
@@ -86,9 +85,9 @@ fn node_without_servers_becomes_the_gateway_node() {
 #[test]
 fn agent_restart_adds_no_dedicated_gateway() {
     world_sim::run(async {
-        let cell = start_cell(Format::V4).await;
-        report_bridges(&cell, 0, "br-ex").await;
-        report_bridges(&cell, 1, "br-ex").await;
+        let cell = start_cell(3, Format::V4).await;
+        report_bridges(&cell, "n0", "br-ex").await;
+        report_bridges(&cell, "n1", "br-ex").await;
         assert_eq!(read_gateway_node(&cell).await.as_deref(), Some("n0"));
         cell.connect_all_but(&["n0".to_owned()]);
         cell.requests().await;

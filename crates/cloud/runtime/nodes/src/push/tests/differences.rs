@@ -115,7 +115,23 @@ impl Cell {
         Cell::start_with(nodes, format, no_documents).await
     }
 
+    /// The same without servers.
+    pub(super) async fn start_empty(nodes: usize, format: Format) -> Cell {
+        let cell = Cell::open(nodes, format).await;
+        cell.connect_all_but(&[]);
+        cell.start_pusher(no_documents).await;
+        cell
+    }
+
     async fn start_with(nodes: usize, format: Format, metadata: MetadataOf) -> Cell {
+        let cell = Cell::open(nodes, format).await;
+        cell.create(0..nodes).await;
+        cell.connect_all_but(&[]);
+        cell.start_pusher(metadata).await;
+        cell
+    }
+
+    async fn open(nodes: usize, format: Format) -> Cell {
         let world = world_sim::world();
         let indexes = [networks::indexes(), placement::indexes()].concat();
         let view = View::open(&world, Arc::new(store::memory::open(&world)), indexes).await.unwrap();
@@ -127,9 +143,6 @@ impl Cell {
         let (sessions, streams) = (NodeSessions::new(), Mutex::default());
         let cell = Cell { world, cloud, me, network, agents, settings: Settings::defaults(), sessions, streams };
         cell.set_format(format);
-        cell.create(0..nodes).await;
-        cell.connect_all_but(&[]);
-        cell.start_pusher(metadata).await;
         cell
     }
 
@@ -142,18 +155,27 @@ impl Cell {
         start(&view, &ring, &peers, &self.sessions, &self.settings, metadata, others);
     }
 
+    pub(super) fn disconnect_all(&self) {
+        self.connect_all_but(&Vec::from_iter(self.agents.0.keys().cloned()));
+    }
+
+    /// Gives each node a new session, in which it reports its state.
+    pub(super) fn reconnect_all(&self) {
+        for (node, agent) in &self.agents.0 {
+            let initial = InitialGuests { synced_revision: agent.0.lock().known, ..InitialGuests::default() };
+            self.streams.lock().insert(node.clone(), self.sessions.arrived(node, "", Some(1), initial));
+        }
+    }
+
     /// Ends all sessions, so that the coordinator's history reaches no node.
     pub(super) fn stop_coordinator(&mut self) {
-        self.connect_all_but(&Vec::from_iter(self.agents.0.keys().cloned()));
+        self.disconnect_all();
         self.sessions = NodeSessions::new();
     }
 
     /// Starts a coordinator without a history, to which all nodes connect with their state.
     pub(super) async fn start_coordinator(&self) {
-        for (node, agent) in &self.agents.0 {
-            let initial = InitialGuests { synced_revision: agent.0.lock().known, ..InitialGuests::default() };
-            self.streams.lock().insert(node.clone(), self.sessions.arrived(node, "", Some(1), initial));
-        }
+        self.reconnect_all();
         self.start_pusher(no_documents).await;
     }
 

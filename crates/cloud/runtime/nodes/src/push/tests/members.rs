@@ -10,11 +10,11 @@ use super::differences::Cell;
 use super::*;
 
 /// With this many nodes, sweeps and resynchronizations take more than two seconds.
-const NODES: usize = 250;
+pub(super) const NODES: usize = 250;
 /// The last node in the order of resynchronizations.
-const LAST_NODE: &str = "n99";
+pub(super) const LAST_NODE: &str = "n99";
 /// The duration of a prompt push.
-const PROMPTLY: Duration = GATHER.saturating_mul(2);
+pub(super) const PROMPTLY: Duration = GATHER.saturating_mul(2);
 
 /// An agent's copies of groups.
 #[derive(Default)]
@@ -77,7 +77,7 @@ fn count_admitting(cell: &Cell, address: IpAddr) -> usize {
 }
 
 /// The nodes that have received a push that makes them current.
-fn find_resynced(cell: &Cell) -> Vec<&str> {
+pub(super) fn find_resynced(cell: &Cell) -> Vec<&str> {
     cell.find_nodes(|agent| agent.requests.iter().any(|request| request.known.is_some()))
 }
 
