@@ -196,7 +196,10 @@ fn libraries(program: &Path, scratch: &Path) -> anyhow::Result<String> {
     fs::create_dir_all(dir.join("debian"))?;
     fs::write(dir.join("debian/control"), "Source: mainstay\n\nPackage: mainstay\nArchitecture: amd64\n")?;
     let program = fs::canonicalize(program)?;
-    let output = run::output(run::command("dpkg-shlibdeps").current_dir(&dir).arg("-O").arg(program))?;
+    let mut shlibdeps = run::command("dpkg-shlibdeps");
+    // Debian's libraries come first: a GCC from another source has its own libgcc_s, which belongs to no package.
+    shlibdeps.current_dir(&dir).args(["-l/lib/x86_64-linux-gnu", "-O"]).arg(program);
+    let output = run::output(&mut shlibdeps)?;
     fs::remove_dir_all(&dir)?;
     let found = output.trim().strip_prefix("shlibs:Depends=");
     Ok(found.with_context(|| format!("dpkg-shlibdeps printed {output:?}"))?.to_owned())
