@@ -6,10 +6,7 @@ use api::{Dialect, Fault, Json, Param, Parameters, QueryParams, Repeat, ReplayIn
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use http::header::LOCATION;
-use key_manager::{
-    Access, Container, Error, Item, KeyManager, ListScope, NewOrder, Order, OrderId, Reference, Secret,
-    SecretAttributes,
-};
+use key_manager::{Container, KeyManager, ListScope, NewOrder, Order, OrderId, Reference, Secret, SecretAttributes};
 use serde_json::{Value, json};
 use store::Record;
 
@@ -145,13 +142,9 @@ fn respond_accepted(call: &Call, id: &str) -> Response {
     (StatusCode::ACCEPTED, [(LOCATION, url)], Json(body)).into_response()
 }
 
-/// As in Barbican, the orders of other projects do not exist.
 async fn find(call: &Call) -> Result<Order, Fault> {
     let id: OrderId = call.param(0).parse().map_err(|_| Fault::not_found("Order not found."))?;
-    match call.keys.get::<Order>(&call.caller, id, Access::Manage).await {
-        Err(Error::Forbidden { .. }) if call.require_member().is_ok() => Err(to_fault(Order::report_missing(id))),
-        found => found.map_err(to_fault),
-    }
+    call.keys.get_order(&call.caller, id).await.map_err(to_fault)
 }
 
 async fn show(call: Call) -> Result<Json<Value>, Fault> {

@@ -14,9 +14,10 @@ use crate::cleanup;
 use crate::container::{Container, Entry, NewContainer};
 use crate::error::Error;
 use crate::header::{Access, AclPatch, Consumer, ConsumerName, Header, require_member};
-use crate::id::{ContainerId, Reference, SecretId};
+use crate::id::{ContainerId, OrderId, Reference, SecretId};
 use crate::index::{BY_ACL_USER, BY_PROJECT, format_term};
 use crate::item::{self, Item};
+use crate::order::Order;
 use crate::payload::{EncryptedPayload, Payload};
 use crate::secret::{MetadataChange, NewSecret, Secret};
 
@@ -68,6 +69,17 @@ impl KeyManager {
     /// A container that the caller may read.
     pub async fn get_container(&self, caller: &Caller, id: ContainerId) -> Result<Container, Error> {
         self.get::<Container>(caller, id, Access::Read).await
+    }
+
+    /// An order. As in Barbican, those of other projects do not exist, whatever the caller's role.
+    pub async fn get_order(&self, caller: &Caller, id: OrderId) -> Result<Order, Error> {
+        let project = caller.project()?;
+        let (order, _) = self.view.read(|reader| item::find::<Order>(reader, id, self.world.time())).await??;
+        if order.header.project != *project {
+            return Err(Order::report_missing(id));
+        }
+        order.header.authorize(caller, Access::Manage)?;
+        Ok(order)
     }
 
     /// The items that the caller may read, oldest first. Pass a page of containers to [`KeyManager::drop_dangling`].

@@ -26,7 +26,11 @@ fn symmetric_key_outlasts_its_order() {
         assert_eq!(order["meta"], meta);
         assert_ne!(cloud.read_payload(&cloud.order("key", meta).await["secret_ref"]).await, key);
         let url = order["order_ref"].as_str().unwrap();
-        cloud.check("bob:green:member", &format!("GET {url}"), Value::Null, 404).await;
+        for method in ["GET", "DELETE"] {
+            cloud.check("bob:green:member", &format!("{method} {url}"), Value::Null, 404).await;
+            cloud.check("bob:green:reader", &format!("{method} {url}"), Value::Null, 404).await;
+            cloud.check("bob:blue:reader", &format!("{method} {url}"), Value::Null, 403).await;
+        }
         cloud.check(OWNER, &format!("DELETE {url}"), Value::Null, 204).await;
         assert_eq!(cloud.get("orders").await["total"], 1);
         assert_eq!(cloud.read_payload(&order["secret_ref"]).await, key);
