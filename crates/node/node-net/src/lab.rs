@@ -78,6 +78,11 @@ impl Lab {
         self.net.public_key().unwrap()
     }
 
+    /// The namespace into which the agent moves that device.
+    pub fn tunnel_namespace(&self) -> String {
+        self.net.tag().tunnel_namespace()
+    }
+
     /// Starts a guest at a port of an ensured network. Its IPv4 address is configured, with a default route.
     pub fn guest(&self, network: &NetworkState, port: &PortState) -> Guest {
         with_ipv4(self.bare_guest(network, port), network)

@@ -74,6 +74,12 @@ fn run_on(hosts: &Hosts, host: usize, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
+/// The state of a host's device, if the kernel implements it.
+fn show_tunnel(hosts: &Hosts, host: usize) -> String {
+    let namespace = hosts.lab(host).tunnel_namespace();
+    run_on(hosts, host, &["ip", "-netns", &namespace, "link", "show", "type", "wireguard"])
+}
+
 #[test]
 fn hosts_encrypt_with_kernel_wireguard() {
     let hosts = Hosts::new("ow", &["node-2"]);
@@ -84,7 +90,7 @@ fn hosts_encrypt_with_kernel_wireguard() {
     for ((host, state), underlay) in states.iter_mut().enumerate().zip(hosts.encrypt()) {
         state.remote.underlay = underlay;
         hosts.ensure(host, state).unwrap();
-        assert!(run_on(&hosts, host, &["ip", "link", "show", "type", "wireguard"]).contains("UP"));
+        assert!(show_tunnel(&hosts, host).contains("UP"));
         let plain = format!(
             "table inet t {{ chain c {{ type filter hook input priority 0; iifname eth0 udp dport {PORT} drop; }}; }}"
         );
@@ -101,7 +107,7 @@ fn hosts_encrypt_with_kernel_wireguard() {
         Guest::within(hosts.cable(), &[]).ip(&["link", "set", &format!("p{host}"), "mtu", "9000"]);
         Arc::make_mut(&mut state.remote.underlay).tunnel_mtu = Some(8920);
         hosts.ensure(host, state).unwrap();
-        assert!(run_on(&hosts, host, &["ip", "link", "show", "type", "wireguard"]).contains("mtu 8920"));
+        assert!(show_tunnel(&hosts, host).contains("mtu 8920"));
     }
     // Too small a path would answer with an ICMP error, and this datagram is sent only once.
     let (receiver, payload) = (b.run(|| UdpSocket::bind("0.0.0.0:9")).unwrap(), [0; 8850 - 28]);

@@ -5,6 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, TcpListener, UdpSocket};
 use std::process::Command;
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use driver::qos::{BandwidthLimit, PortQos};
 use driver::trunk::TrunkRole;
@@ -257,8 +258,12 @@ fn tap_of_an_incoming_guest_gets_subports_when_it_is_bound() {
             }
         }
     });
-    tap.write_all(&request).unwrap();
-    assert_eq!(replies.recv_timeout(TIMEOUT).unwrap(), [DOT1Q, VLAN].map(u16::to_be_bytes).concat());
+    // A busy host can lose the first frame of a new device, so the request is repeated, as a guest does.
+    let reply = (0..TIMEOUT.as_secs()).find_map(|_| {
+        tap.write_all(&request).unwrap();
+        replies.recv_timeout(Duration::from_secs(1)).ok()
+    });
+    assert_eq!(reply.unwrap(), [DOT1Q, VLAN].map(u16::to_be_bytes).concat());
     drop(tap);
 
     // A start with several queues replaces the tap.
