@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use crate::cloud_image::{self, Network};
-use crate::packages;
 use crate::test::suites::selection::Tests;
+use crate::{packages, paths};
 
 /// Installs Ceph and builds the guest's image, which needs the network.
 pub(super) fn prepare() -> anyhow::Result<()> {
@@ -15,5 +15,7 @@ pub(super) fn prepare() -> anyhow::Result<()> {
 
 pub(super) fn run(previous_binary: &Path) -> anyhow::Result<()> {
     prepare()?;
-    Tests::select(&["upgraded_guest::"])?.with_variable("MAINSTAY_PREVIOUS", previous_binary).run()
+    let tests = Tests::select(&["upgraded_guest::"])?.with_variable("MAINSTAY_PREVIOUS", previous_binary);
+    // The cached binary is not beside the guest image.
+    tests.with_variable("MAINSTAY_TINY", &paths::guest_image()).run()
 }
