@@ -204,8 +204,8 @@ impl Etcd {
     fn find_leader(&mut self) -> bool {
         self.members.iter_mut().filter(|member| !member.process.was_killed()).all(|member| {
             until("a member with a leader", HEALTHY_WITHIN, || {
-                if member.process.has_ended() {
-                    eprintln!("--- etcd has ended:\n{}", member.process.log_end());
+                if let Some(status) = member.process.status() {
+                    eprintln!("--- etcd has ended with {status}:\n{}", member.process.log_end());
                     return Ok(false);
                 }
                 let has_leader = has_metric(member.metrics, "etcd_server_has_leader 1");
