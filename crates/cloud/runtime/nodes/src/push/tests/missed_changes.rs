@@ -83,6 +83,23 @@ fn disable_interface(plan: &mut Plan<'_>) -> Result<(), NetError> {
     networks::port::update(plan, interface.id, change).map(drop)
 }
 
+fn disable_router(plan: &mut Plan<'_>) -> Result<(), NetError> {
+    let change = router::Change { admin_state_up: Some(false), ..router::Change::default() };
+    router::update(plan, find_router(plan).id, change).map(drop)
+}
+
+fn disassociate(plan: &mut Plan<'_>) -> Result<(), NetError> {
+    let change = floating::Change { target: Some(None), ..floating::Change::default() };
+    floating::update(plan, find_floating_ip(plan).id, change).map(drop)
+}
+
+/// Releases the ports of the server on n0, which is the target of floating IPs and port forwardings.
+fn delete_target(plan: &mut Plan<'_>) -> Result<(), NetError> {
+    let server = find(plan, |port: &Port| port.tap_node() == Some("n0")).server().unwrap();
+    plan.merge(networks::release_ports(plan.reader(), server, usize::MAX)?.txn);
+    Ok(())
+}
+
 fn delete_router(plan: &mut Plan<'_>) -> Result<(), NetError> {
     router::delete(plan, find_router(plan).id)
 }
@@ -148,17 +165,21 @@ fn removed_or_disabled_interface_ends_the_resync_delay() {
 }
 
 #[test]
-fn disabled_network_ends_the_resync_delay() {
+fn disabled_network_or_router_ends_the_resync_delay() {
+    check_resync(&[], &[disable_router], true);
     check_resync(&[], &[disable_network], true);
 }
 
 #[test]
-fn deleted_floating_ip_ends_the_gateway_nodes_delay() {
+fn removed_association_ends_the_gateway_nodes_delay() {
+    check_resync(&[create_floating_ip, associate], &[disassociate], true);
+    check_resync(&[create_floating_ip, associate], &[delete_target], true);
     check_resync(&[create_floating_ip, associate], &[delete_floating_ip], true);
 }
 
 #[test]
 fn deleted_port_forwarding_ends_the_resync_delay() {
+    check_resync(&[create_floating_ip, add_forwarding], &[delete_target], true);
     check_resync(&[create_floating_ip, add_forwarding, add_forwarding], &[delete_forwarding], true);
     check_resync(&[create_floating_ip, add_forwarding], &[delete_forwarding, delete_floating_ip], true);
 }
