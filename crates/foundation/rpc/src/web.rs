@@ -1,6 +1,6 @@
 //! The HTTP client of all requests to servers outside the cell.
 //!
-//! It uses the [proxy](crate::proxy) of the environment through `CONNECT`, except for loopback. If the proxy fails, it connects
+//! It uses the [proxy] of the environment through `CONNECT`, except for loopback. If the proxy fails, it connects
 //! directly: a site's own servers are often missing in `no_proxy`. Connections fail when their peer [falls silent](outgoing).
 //! Redirects are not followed.
 

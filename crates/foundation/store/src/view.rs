@@ -201,7 +201,7 @@ impl View {
     /// dropped. A read that needs much waits some seconds for it to be loaded, and then fails with that reason.
     ///
     /// It also fails if `read` has met a record that this process cannot decode, unless it calls [`Reader::skip_unreadable`].
-    /// Within a [request](crate::request), it fails if the caller has lost a right in that state. After that request has
+    /// Within a [request], it fails if the caller has lost a right in that state. After that request has
     /// committed, any state with its commit suffices if the store does not answer.
     pub async fn read<T>(&self, read: impl Fn(&Reader<'_>) -> T) -> Result<T, ReadError> {
         let mut attempts = ReadAttempts::new(self);
