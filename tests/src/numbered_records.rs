@@ -42,10 +42,10 @@ pub enum KillPoint {
     Paused,
     /// The guest is paused, and only one of the volumes is captured.
     BetweenCaptures,
-    /// The guest runs again, and its root disk is copied. It needs an earlier backup.
-    RootDiskCopy,
+    /// The guest runs again, and the capture of its root disk is streamed.
+    RootDiskStream,
     /// A volume's capture is streamed. It needs an earlier backup.
-    Streaming,
+    VolumeStream,
 }
 
 /// Kills the agent at each of `points`, and restores that backup, or the next one if it has failed.
@@ -69,7 +69,8 @@ pub fn back_up_and_restore(points: &[KillPoint]) {
         });
         let has_survived = interrupted.as_ref() == Some(&image);
         println!("{point:?}: the backup has {}", if has_survived { "completed" } else { "failed" });
-        assert!(has_survived || point != KillPoint::Streaming, "an interrupted stream resumes");
+        let is_stream = matches!(point, KillPoint::RootDiskStream | KillPoint::VolumeStream);
+        assert!(has_survived || !is_stream, "an interrupted stream resumes");
         backups.push((image, std::mem::replace(&mut written, written_since)));
     }
     writer.set_policy("off");
@@ -196,18 +197,28 @@ impl Writer {
             |volume: &PathBuf| read(volume.join("chain.json"))["captures"].as_object().map_or(0, |it| it.len());
         // The capture of the previous backup is retained until the next one is complete.
         let is_captured = || self.volumes.iter().all(|volume| captures(volume) > 1);
+        let is_data_volume = |dir: &PathBuf| self.volumes.contains(dir);
         match point {
             KillPoint::Paused => self.is_paused(),
             KillPoint::BetweenCaptures => self.is_paused() && captures(&self.volumes[0]) != captures(&self.volumes[1]),
-            KillPoint::RootDiskCopy => is_captured() && !self.is_paused() && self.has_export(),
-            KillPoint::Streaming => is_captured() && !self.is_paused() && has_child(agent, "qemu-nbd"),
+            // The root disk is the node's only other volume.
+            KillPoint::RootDiskStream => !self.is_paused() && !self.list_streamed(agent).iter().all(is_data_volume),
+            KillPoint::VolumeStream => {
+                is_captured() && !self.is_paused() && self.list_streamed(agent).iter().any(is_data_volume)
+            }
         }
     }
 
-    /// Whether the node has a copy of the root disk that it has not uploaded yet.
-    fn has_export(&self) -> bool {
-        let scratch = std::fs::read_dir(self.guests.machine.node().join("scratch/node-1"));
-        scratch.is_ok_and(|mut files| files.next().is_some())
+    /// The directories of the volumes that the agent reads through `qemu-nbd`.
+    fn list_streamed(&self, agent: u32) -> Vec<PathBuf> {
+        let volumes = self.guests.machine.node().join("volumes");
+        list_children(agent, "qemu-nbd")
+            .iter()
+            .filter_map(|process| std::fs::read_dir(process.join("fd")).ok())
+            .flatten()
+            .filter_map(|descriptor| std::fs::read_link(descriptor.ok()?.path()).ok())
+            .filter_map(|file| Some(volumes.join(file.strip_prefix(&volumes).ok()?.iter().next()?)))
+            .collect()
     }
 
     /// Whether the node has recorded that it pauses the guest.
@@ -221,11 +232,14 @@ fn read(path: PathBuf) -> Value {
     serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
 }
 
-fn has_child(parent: u32, program: &str) -> bool {
-    let (name, parent) = (format!("({program})"), parent.to_string());
-    std::fs::read_dir("/proc").into_iter().flatten().flatten().any(|process| {
-        let stat = std::fs::read_to_string(process.path().join("stat")).unwrap_or_default();
+/// The directories in `/proc` of the live children of `parent` that run `program`.
+fn list_children(parent: u32, program: &str) -> Vec<PathBuf> {
+    let name = format!("({program})");
+    let parent = parent.to_string();
+    let is_child = |process: &PathBuf| {
+        let stat = std::fs::read_to_string(process.join("stat")).unwrap_or_default();
         let fields: Vec<&str> = stat.split(' ').take(4).collect();
         matches!(fields[..], [_, its_name, state, its_parent] if its_name == name && state != "Z" && its_parent == parent)
-    })
+    };
+    std::fs::read_dir("/proc").into_iter().flatten().flatten().map(|process| process.path()).filter(is_child).collect()
 }
