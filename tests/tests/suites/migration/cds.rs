@@ -22,7 +22,8 @@ fn upload_iso(guests: &Guests, text: &str) -> String {
     let mut content = vec![0; 64 * SECTOR];
     content[16 * SECTOR..][..6].copy_from_slice(b"\x01CD001");
     content[17 * SECTOR..][..text.len()].copy_from_slice(text.as_bytes());
-    let new = json!({ "name": text, "disk_format": "iso", "container_format": "bare" });
+    // A guest of this image has no operating system, and ignores the shutdown before a rebuild.
+    let new = json!({ "name": text, "disk_format": "iso", "container_format": "bare", "os_shutdown_timeout": "0" });
     let id = guests.admin.post("/image/v2/images", &new).is(201).text("/id");
     let octets = [("content-type", "application/octet-stream")];
     let sent = guests.admin.send("PUT", &format!("/image/v2/images/{id}/file"), &octets, Some(&content));
