@@ -5,7 +5,7 @@ use std::time::Duration;
 use cell_tests::{Cell, base64, until};
 use serde_json::json;
 
-use super::witness::Witness;
+use super::witness::{Witness, restore_entry};
 
 const WITHIN: Duration = Duration::from_secs(200);
 
@@ -46,9 +46,11 @@ fn rollback_retains_the_newer_root_disk() {
     );
     assert!(it.next_report()["from"].as_u64() < last["count"].as_u64());
 
-    // The manual's way back into the original server.
-    let previous = Witness::restore(&admin, "it-before-rollback");
-    let image = admin.begin_image(&previous.id, &json!({ "createImage": { "name": "previous" } }));
+    // The manual's way back into the original server. The backup has made its root disk a volume.
+    let volume = restore_entry(&admin, "it-root-before-rollback");
+    let upload = json!({ "os-volume_upload_image": { "image_name": "previous" } });
+    let accepted = admin.post(&format!("/volume/v3/volumes/{volume}/action"), &upload).is(202);
+    let image = accepted.text("/os-volume_upload_image/image_id");
     admin.await_image(&image).expect("it is complete");
     it.run_action(&json!({ "rebuild": { "imageRef": image } }), "ACTIVE");
     it.assert_disk_intact(&last);

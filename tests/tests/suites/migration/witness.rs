@@ -26,6 +26,22 @@ echo '::once:/bin/sh /var/witness' >> /etc/inittab
 sh /var/witness > /dev/null 2>&1 &
 "#;
 
+/// Restores the resource with this name from the recycle bin, and returns its id.
+pub(crate) fn restore_entry(admin: &Client, name: &str) -> String {
+    let request = json!({ "undo": { "resources": [name] } });
+    let id = admin.post("/recycle-bin/v1/plans", &request).is(200).text("/plan/items/0/id");
+    let run = until("the undo is accepted", REPORTED_WITHIN, || {
+        let answer = admin.post("/recycle-bin/v1/undos", &request);
+        if answer.status == 202 { Ok(answer.text("/undo/id")) } else { Err(answer.body.to_string()) }
+    });
+    let ended = until("the undo ends", REPORTED_WITHIN, || {
+        let run = admin.get(&format!("/recycle-bin/v1/undos/{run}")).is(200).body["undo"].take();
+        if run["status"] == "running" { Err(run.to_string()) } else { Ok(run) }
+    });
+    assert_eq!(ended["status"], "done", "{ended}");
+    id
+}
+
 /// A server that runs this script.
 pub(crate) struct Witness {
     admin: Client,
@@ -52,17 +68,7 @@ impl Witness {
 
     /// Restores the replaced disks with this name from the recycle bin, as a server that is shut off.
     pub(crate) fn restore(admin: &Client, name: &str) -> Witness {
-        let request = json!({ "undo": { "resources": [name] } });
-        let id = admin.post("/recycle-bin/v1/plans", &request).is(200).text("/plan/items/0/id");
-        let run = until("the undo is accepted", REPORTED_WITHIN, || {
-            let answer = admin.post("/recycle-bin/v1/undos", &request);
-            if answer.status == 202 { Ok(answer.text("/undo/id")) } else { Err(answer.body.to_string()) }
-        });
-        let ended = until("the undo ends", REPORTED_WITHIN, || {
-            let run = admin.get(&format!("/recycle-bin/v1/undos/{run}")).is(200).body["undo"].take();
-            if run["status"] == "running" { Err(run.to_string()) } else { Ok(run) }
-        });
-        assert_eq!(ended["status"], "done", "{ended}");
+        let id = restore_entry(admin, name);
         Witness { admin: admin.clone(), id }
     }
 
