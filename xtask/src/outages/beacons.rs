@@ -80,9 +80,9 @@ impl Beacons {
         self.lock().violation.clone().map_or(Ok(()), |violation| Err(anyhow::Error::msg(violation)))
     }
 
-    /// The number of servers that have written after `start`.
-    pub(super) fn count_writers(&self, start: Instant) -> usize {
-        self.lock().last_write.values().filter(|at| **at > start).count()
+    /// The names of the servers that have written after `start`.
+    pub(super) fn list_writers(&self, start: Instant) -> Vec<String> {
+        self.lock().last_write.iter().filter(|(_, at)| **at > start).map(|(name, _)| name.clone()).collect()
     }
 
     /// The servers that have booted after `start`, each with the time until its first message.

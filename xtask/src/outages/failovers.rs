@@ -136,9 +136,9 @@ impl Failovers<'_> {
 
     fn await_writes(&self) -> anyhow::Result<()> {
         let start = Instant::now();
-        poll("all servers write", SETTLES_WITHIN, || match self.beacons.count_writers(start) {
-            SERVERS => Ok(()),
-            count => Err(format!("{count} do")),
+        poll("all servers write", SETTLES_WITHIN, || {
+            let writers = self.beacons.list_writers(start);
+            if writers.len() == SERVERS { Ok(()) } else { Err(format!("only {writers:?} do")) }
         })?;
         self.beacons.check()
     }
