@@ -440,7 +440,8 @@ fn prepare_installed() -> anyhow::Result<()> {
 }
 
 fn check_documentation() -> anyhow::Result<()> {
-    run::check(run::cargo(["doc", "--workspace", "--no-deps", "--locked"]).env("RUSTDOCFLAGS", "-D warnings"))?;
+    let mut pages = run::cargo(["doc", "--workspace", "--no-deps", "--locked", "--keep-going"]);
+    run::check(pages.env("RUSTDOCFLAGS", "-D warnings"))?;
     let crates = doctests::crates()?;
     if crates.is_empty() {
         return Ok(());
