@@ -4,6 +4,7 @@
 //! select targets, and never narrow the packages in a way that changes features. The profile is in `Cargo.toml`, and
 //! the compiler in `.cargo/config.toml`.
 
+use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -106,6 +107,15 @@ pub(crate) fn stream(cargo: &mut Command, on_built: &mut dyn FnMut(Executable)) 
 
 fn is_warning(message: &Value) -> bool {
     message["reason"] == "compiler-message" && message["message"]["level"] == "warning"
+}
+
+/// Copies an executable, also over one that is running.
+pub(crate) fn copy_executable(from: &Path, to: &Path) -> anyhow::Result<()> {
+    fs::create_dir_all(to.parent().context("the copy has no directory")?)?;
+    // A process of an interrupted run may still execute the old file, which then cannot be overwritten.
+    let partial = to.with_extension("partial");
+    fs::copy(from, &partial).with_context(|| format!("cannot copy {}", from.display()))?;
+    Ok(fs::rename(partial, to)?)
 }
 
 /// Builds the guest image `tiny`, unless it is current.

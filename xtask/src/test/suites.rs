@@ -209,25 +209,18 @@ fn run_tier(tier: Tier, names: &[String], again: bool) -> anyhow::Result<()> {
 
 /// Builds the executables that suites use, and copies them to `dir`. `MAINSTAY_BIN` replaces the binary.
 fn copy_build(dir: &Path) -> anyhow::Result<()> {
-    copy_executable(&std::env::current_exe()?, &dir.join("xtask"))?;
+    build::copy_executable(&std::env::current_exe()?, &dir.join("xtask"))?;
     // The suite `slow-cells` runs tests of the gate's target `cell`.
     let mut options = vec!["--bin=mainstay", "--bin=cell-lab", "--bin=sim", "--test=cell"];
     options.extend(LONG_TARGETS.iter().flat_map(|target| ["--test", target]));
     for executable in build::targets(&options)? {
-        copy_executable(&executable.path, &dir.join(executable.name))?;
+        build::copy_executable(&executable.path, &dir.join(executable.name))?;
     }
     if let Some(other) = std::env::var_os(build::BINARY_VARIABLE).map(PathBuf::from) {
         println!("{} is set: testing {}, not the current sources", build::BINARY_VARIABLE, other.display());
-        copy_executable(&other, &dir.join("mainstay"))?;
+        build::copy_executable(&other, &dir.join("mainstay"))?;
     }
     Ok(())
-}
-
-fn copy_executable(from: &Path, to: &Path) -> anyhow::Result<()> {
-    // A process of an interrupted run may still execute the old file, which then cannot be overwritten.
-    let partial = to.with_extension("partial");
-    fs::copy(from, &partial).with_context(|| format!("cannot copy {}", from.display()))?;
-    Ok(fs::rename(partial, to)?)
 }
 
 /// Runs a suite with its output in `log`, and prints the end of that if it fails. Returns whether it has passed.

@@ -356,7 +356,7 @@ pub(super) const SUITES: &[Suite] = &[
         name: "combinations",
         description: "random walks through resources, states and undos, on fake nodes and under QEMU",
         files: &["xtask/src/test/client"],
-        prepare: python::check_version,
+        prepare: client::combinations::prepare,
         run: client::combinations::suite,
     },
     Suite {
