@@ -77,9 +77,13 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
     host_image::build(host_image::Release::BookwormNode)
 }
 
-/// Tests the working tree with all faults, in both layouts.
-pub(crate) fn run_suite(seed: u64) -> anyhow::Result<()> {
-    check(&Options { seed, outages: OUTAGES, replace_host: true, ..Options::default() })?;
+/// Tests the working tree with all faults, on hosts with fence devices.
+pub(crate) fn run_fenced(seed: u64) -> anyhow::Result<()> {
+    check(&Options { seed, outages: OUTAGES, replace_host: true, ..Options::default() })
+}
+
+/// The same with replicated storage instead.
+pub(crate) fn run_replicated(seed: u64) -> anyhow::Result<()> {
     check(&Options { seed, outages: OUTAGES, replace_host: true, replicated: true, ..Options::default() })
 }
 

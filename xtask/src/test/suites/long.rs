@@ -188,11 +188,18 @@ pub(super) const SUITES: &[Suite] = &[
         run: || Tests::select(&["import::"])?.run(),
     },
     Suite {
-        name: "migration",
+        name: "migration/installed-qemu",
         description: "server migration and reconfiguration, on hosts that are drained and fenced",
         files: &["tests/tests/suites/migration"],
         prepare: install_for_migrations,
-        run: test_migrations,
+        run: || Tests::select(&["migration::"])?.run(),
+    },
+    Suite {
+        name: "migration/later-qemu",
+        description: "the same with a QEMU that transfers memory while the guest runs",
+        files: &["tests/tests/suites/migration"],
+        prepare: install_for_migrations,
+        run: || Tests::select(&["migration::"])?.with_programs(qemu::later()?)?.run(),
     },
     Suite {
         name: "storage/nbd",
@@ -318,11 +325,18 @@ pub(super) const SUITES: &[Suite] = &[
         run: upgrade::suite,
     },
     Suite {
-        name: "outages",
+        name: "outages/fenced",
         description: "packaged hosts that lose power, processes and bridges, as tenants and `status` see it",
         files: &["xtask/src/outages", "docs/operator/cluster.md", "docs/operator/recovery.md"],
         prepare: outages::prepare,
-        run: || outages::run_suite(read_seed()?),
+        run: || outages::run_fenced(read_seed()?),
+    },
+    Suite {
+        name: "outages/replicated",
+        description: "hosts with replicated storage and no fence devices that are lost, frozen and partitioned",
+        files: &["xtask/src/outages", "docs/operator"],
+        prepare: outages::prepare,
+        run: || outages::run_replicated(read_seed()?),
     },
     Suite {
         name: "cluster/hosts",
@@ -479,12 +493,6 @@ fn select_kubernetes_tests() -> anyhow::Result<Tests> {
     let mut tests = Tests::select(&["networks::kubernetes::"])?;
     programs::kubernetes(&mut tests.command)?;
     Ok(tests)
-}
-
-/// Runs with this machine's QEMU, and with one that transfers memory while the guest runs.
-fn test_migrations() -> anyhow::Result<()> {
-    Tests::select(&["migration::"])?.run()?;
-    Tests::select(&["migration::"])?.with_programs(qemu::later()?)?.run()
 }
 
 fn test_large_backups() -> anyhow::Result<()> {
