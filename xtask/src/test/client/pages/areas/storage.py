@@ -215,10 +215,10 @@ def private_server(api: Api, name: str) -> str:
 
 def server_restore(cloud: Cloud, me: Person) -> None:
     cloud.external()
-    api = cloud.tenant("rosa", "registry")
+    api = cloud.tenant("ruth", "registry")
     server = private_server(api, "clerk")
     original, resources = settings_of(api, server), network_resources(cloud)
-    me.logs_in("rosa")
+    me.logs_in("ruth")
     me.goes("Backups")
     me.presses("Server backups")
     me.sees("A server backup has")
