@@ -30,6 +30,12 @@ fn preset_serves_its_users_and_injects_failures() {
     let mut cell = Cell::of_fakes(2);
     cell.set_options(&["--preset", "DevStack", "--password", PASSWORD, "--fake-failure-name", "doomed"]);
     cell.run();
+    let log = std::fs::read_to_string(cell.log("dev")).unwrap();
+    let console =
+        log.lines().find_map(|line| line.trim().strip_prefix(&cell.url())).expect("it prints the console's URL");
+    let page = cell.anonymous().send("GET", console, &[("accept", "text/html")], None).unwrap().is(200);
+    assert!(page.headers["content-type"].starts_with("text/html"));
+
     let demo = cell.anonymous().login("demo", PASSWORD, "demo");
     let server = create_server(&demo, "web");
     assert!(demo.reaches(&server, "ACTIVE").to_string().contains("\"10.0.0."));

@@ -113,7 +113,7 @@ pub(super) fn print_usage(home: &Home, preset: Preset, url: &str) {
     eprintln!(
         "A cloud with fake nodes: its servers change their status, but run nothing. Ctrl-C stops it.\n\
          For OpenStack's clients:\n    export OS_CLIENT_CONFIG_FILE={} OS_CLOUD={}\n\
-         In a browser, as {} or admin, with the password in that file:\n    {url}/console/",
+         In a browser, as {} or admin, with the password in that file:\n    {url}/",
         clouds.display(),
         usual.name,
         usual.user,
