@@ -164,6 +164,10 @@ impl Cluster {
     }
 }
 
+/// Prints what distinguishes a guest that still boots from one that packets do not reach.
+const SHOW_GUESTS: &str = "date; tail -v -n 60 /var/lib/mainstay-node/agents/*/guests/*/console.log; \
+                           ip -all netns exec sh -c 'ip -brief address; ip neighbour'; true";
+
 impl Drop for Cluster {
     fn drop(&mut self) {
         let output = paths::target().join("outages");
@@ -175,12 +179,14 @@ impl Drop for Cluster {
             }
             if host.is_on() {
                 host.freeze(false);
-                let journal = host.run("journalctl --merge --output short-precise").unwrap_or_else(|error| error);
-                let _only_for_diagnosis = fs::write(output.join(format!("{name}.log")), journal);
+                for (suffix, script) in [("", "journalctl --merge --output short-precise"), ("-guests", SHOW_GUESTS)] {
+                    let text = host.run(script).unwrap_or_else(|error| error);
+                    let _only_for_diagnosis = fs::write(output.join(format!("{name}{suffix}.log")), text);
+                }
                 // After a panic, dropping the host would leave its cgroups behind.
                 host.cut_power();
             }
         }
-        println!("the hosts' journals are in {}", output.display());
+        println!("the hosts' journals and their guests' consoles are in {}", output.display());
     }
 }
