@@ -15,6 +15,12 @@ use source_vm::{CHECKSUMS, PROXMOX, VMWARE};
 
 /// Stands in for Proxmox's program, which prints the path of a volume.
 const PVESM: &str = "pvesm() { case $2 in local-lvm:*) echo disk1.raw;; local:*) echo disk2.raw;; esac; }";
+/// Configures virt-v2v's appliance. This machine may have a `/dev/kvm` that cannot run it. The appliance gets only the files of
+/// Debian's packages, while a newer GCC may have redirected their link to the C++ library.
+const APPLIANCE: &str =
+    "export LIBGUESTFS_CACHEDIR=$HOME LIBGUESTFS_BACKEND_SETTINGS=force_tcg LIBGUESTFS_PATH=$HOME/guestfs
+cp -r /usr/lib/x86_64-linux-gnu/guestfs $LIBGUESTFS_PATH
+realpath /usr/lib/x86_64-linux-gnu/libstdc++.so.6 >> $LIBGUESTFS_PATH/supermin.d/hostfiles";
 /// Prints the devices of the mounted ext4 file systems, in the order of the VM's disks.
 const MOUNTED: &str = "for dir in / /srv/disk?; do findmnt -no SOURCE $dir; done | xargs";
 
@@ -27,9 +33,7 @@ fn vmware_vm_retains_its_data_and_addresses() {
         office.run("! openstack image create --disk-format vmdk --container-format ova --file web.ova web 2>&1");
     assert!(refusal.contains("3 disks") && refusal.contains("docs/tenant/import.md"), "{refusal}");
 
-    // This machine may have a `/dev/kvm` that cannot run virt-v2v's appliance.
-    let appliance = "export LIBGUESTFS_CACHEDIR=$HOME LIBGUESTFS_BACKEND_SETTINGS=force_tcg";
-    let output = import(&office, appliance, "Convert a VM of VMware");
+    let output = import(&office, APPLIANCE, "Convert a VM of VMware");
     for expected in [&format!("<mac address='{MAC}'/>"), "machine='q35'", "sockets='1' cores='1'"] {
         assert!(output.contains(expected), "{output}");
     }
