@@ -17,6 +17,7 @@ import os
 import re
 import shutil
 import socket
+import ssl
 import subprocess
 import sys
 import unittest
@@ -25,7 +26,9 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import NamedTuple
+from ssl import create_default_context
+from typing import Any, NamedTuple
+from unittest.mock import patch
 
 from cell_lab import read_openrc
 from configuration import write_configuration
@@ -66,10 +69,20 @@ class Recorder(unittest.TestResult):
     addFailure = addError
 
 
+def create_tls_context(*arguments: Any, **options: Any) -> ssl.SSLContext:
+    """Octavia's plugin issues certificates without key identifiers, which Python's strict mode refuses."""
+    context = create_default_context(*arguments, **options)
+    # The plugin passes its CA as text. The cell's is a file, and stays subject to the strict mode.
+    if options.get("cadata"):
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
 def run_class(selection: Selection) -> list[Result]:
     case, names = selection
     recorder = Recorder()
-    unittest.TestSuite(map(case, names)).run(recorder)
+    with patch("ssl.create_default_context", create_tls_context):
+        unittest.TestSuite(map(case, names)).run(recorder)
     results = recorder.results
     # The result of a failed setup is that of all tests. A failed teardown is reported by itself.
     if None in results and len(results) == 1:
