@@ -262,7 +262,13 @@ fn gateway_names_the_person_and_ends_with_the_role() {
     skip_to(&mut stream, "grpc-status:16");
 
     // If the store's last commit has reached only the coordinator, the API must refuse: it could be a revocation.
+    let admin = cell.admin();
     let nodes = until("a call without the store", WITHIN, || {
+        // After a restart of the store, the API may reconnect later than the coordinator. This read waits for its view.
+        let flavors = admin.ask("GET", "/compute/v2.1/flavors", None)?;
+        if flavors.status != 200 {
+            return Err(flavors.body.to_string());
+        }
         processes.kill("store");
         viewer.try_call(&cell, &format!("{SERVICE}/ListNodes"), &()).inspect_err(|_| {
             processes.run("store");
