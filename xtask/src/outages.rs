@@ -14,6 +14,7 @@
 
 mod beacons;
 mod cluster;
+mod cpu_wait;
 mod failovers;
 mod faults;
 mod host_faults;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 
 use super::cluster::Cluster;
+use super::cpu_wait::CpuWaits;
 use super::prober::Probe;
 use super::status::{Cause, Status};
 use super::workload::{Guest, Workload};
@@ -31,6 +32,8 @@ struct Target {
     resources: Vec<String>,
     /// When `status` has last explained a failure. A guest still needs time to boot after that.
     explained_at: Instant,
+    /// The guests of those resources when the probe last worked.
+    working_guests: CpuWaits,
 }
 
 pub(super) struct Observer {
@@ -50,12 +53,14 @@ impl Observer {
             probe: Probe::start_ssh(&workload.login, guest),
             resources: vec![guest.server.id.clone(), guest.volume.clone(), workload.router.clone()],
             explained_at,
+            working_guests: CpuWaits::read(std::slice::from_ref(&guest.server.id)),
         };
         let mut targets = Vec::from(workload.guests().map(probe_server));
         let members = targets.iter().flat_map(|target| target.resources.clone());
         let resources: Vec<String> = members.chain([workload.balancer.clone()]).collect();
         for (name, probe) in [("balancer", Probe::start_http(workload)), ("overlay", Probe::start_udp(workload))] {
-            targets.push(Target { name, probe, resources: resources.clone(), explained_at });
+            let working_guests = CpuWaits::read(&resources);
+            targets.push(Target { name, probe, resources: resources.clone(), explained_at, working_guests });
         }
         Observer { targets, queries: 0, avoided_host: None }
     }
@@ -187,13 +192,22 @@ impl Observer {
             if explains_all || status.explains_any(&target.resources) {
                 target.explained_at = Instant::now();
             }
-            let Some(since) = results.failing_since else { continue };
+            let guests = CpuWaits::read(&target.resources);
+            let Some(since) = results.failing_since else {
+                target.working_guests = guests;
+                continue;
+            };
             let unexplained = since.max(target.explained_at).elapsed();
+            let cpu_wait = guests.find_longest_since(&target.working_guests);
             ensure!(
-                unexplained < UNEXPLAINED_MAX,
-                "the probe `{name}` has failed for {unexplained:.0?} without a named cause ({}). On {host}, {status}",
+                unexplained < UNEXPLAINED_MAX + cpu_wait,
+                "the probe `{name}` has failed for {unexplained:.0?} without a named cause ({}), and a restarted guest \
+                 has waited {cpu_wait:.0?} for a CPU. On {host}, {status}",
                 results.last_error
             );
+            if unexplained >= UNEXPLAINED_MAX {
+                log(&format!("  `{name}` has failed for {unexplained:.0?}, with {cpu_wait:.0?} of waiting for a CPU"));
+            }
         }
         Ok(status)
     }
