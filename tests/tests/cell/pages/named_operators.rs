@@ -261,8 +261,8 @@ fn gateway_names_the_person_and_ends_with_the_role() {
     full.client.send("DELETE", "/identity/v3/auth/tokens", &own_token, None).expect("an answer").is(204);
     skip_to(&mut stream, "grpc-status:16");
 
-    // If the store's last commit has reached only the coordinator, the API must refuse: it could be a revocation.
     let admin = cell.admin();
+    // If the store's last commit has reached only the coordinator, the API must refuse: it could be a revocation.
     let nodes = until("a call without the store", WITHIN, || {
         // After a restart of the store, the API may reconnect later than the coordinator. This read waits for its view.
         let flavors = admin.ask("GET", "/compute/v2.1/flavors", None)?;
