@@ -3,7 +3,7 @@
 //! Three packaged hosts (`cluster`) run servers and a load balancer (`workload`), which the `prober` uses as a tenant
 //! would. Seeded `faults` strike one at a time, and the `observer` checks two invariants:
 //!
-//! 1. Whenever a probe fails for 60 s, `status --check` fails and names the cause.
+//! 1. Whenever a probe fails for 60 s, `status --check` fails and names the cause. A restarted guest's `cpu_wait` does not count.
 //! 2. Once a fault has ended, everything serves again without a command.
 //!
 //! With replicated storage, `failovers` has the faults, and `beacons` checks that no server runs twice.

@@ -1,7 +1,7 @@
 //! Measures how long a restarted guest has waited for a CPU of this machine.
 //!
 //! Three hosts, Ceph and emulated guests saturate two cores, and a boot can then take a minute. That is no outage which `status`
-//! could name. A guest that waits for its disk or its network is not runnable, so it gains nothing here.
+//! could name. A guest that has booted but is unreachable also waits, as far as its own workload keeps it runnable.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The QEMU processes of some servers on all hosts, by their directories in `/proc`.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct CpuWaits(BTreeMap<PathBuf, Duration>);
 
 impl CpuWaits {
@@ -25,10 +25,15 @@ impl CpuWaits {
         CpuWaits(waits.collect())
     }
 
-    /// The longest wait among the processes that have started after `earlier` was read.
-    pub(super) fn find_longest_since(&self, earlier: &CpuWaits) -> Duration {
-        let started = self.0.iter().filter(|(process, _)| !earlier.0.contains_key(*process));
-        started.map(|(_, wait)| *wait).max().unwrap_or_default()
+    /// The longest wait since the reading `explained`, among the processes that the reading `working` lacks.
+    pub(super) fn find_longest(&self, working: &CpuWaits, explained: &CpuWaits) -> Duration {
+        let restarted = self.0.iter().filter(|(process, _)| !working.0.contains_key(*process));
+        let waits = restarted.map(|(process, wait)| wait.saturating_sub(explained.get(process)));
+        waits.max().unwrap_or_default()
+    }
+
+    fn get(&self, process: &Path) -> Duration {
+        self.0.get(process).copied().unwrap_or_default()
     }
 }
 
@@ -56,8 +61,16 @@ mod tests {
         let seconds = Duration::from_secs;
         let earlier = CpuWaits([("/proc/7".into(), seconds(5))].into());
         let mut now = CpuWaits([("/proc/7".into(), seconds(90))].into());
-        assert_eq!(now.find_longest_since(&earlier), Duration::ZERO);
+        assert_eq!(now.find_longest(&earlier, &earlier), Duration::ZERO);
         now.0.insert("/proc/8".into(), seconds(20));
-        assert_eq!(now.find_longest_since(&earlier), seconds(20));
+        assert_eq!(now.find_longest(&earlier, &earlier), seconds(20));
+    }
+
+    #[test]
+    fn wait_during_an_explained_failure_does_not_count() {
+        let seconds = Duration::from_secs;
+        let explained = CpuWaits([("/proc/8".into(), seconds(70))].into());
+        let now = CpuWaits([("/proc/8".into(), seconds(75))].into());
+        assert_eq!(now.find_longest(&CpuWaits::default(), &explained), seconds(5));
     }
 }

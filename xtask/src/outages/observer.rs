@@ -34,6 +34,8 @@ struct Target {
     explained_at: Instant,
     /// The guests of those resources when the probe last worked.
     working_guests: CpuWaits,
+    /// The same when `status` last explained a failure.
+    explained_guests: CpuWaits,
 }
 
 pub(super) struct Observer {
@@ -54,13 +56,20 @@ impl Observer {
             resources: vec![guest.server.id.clone(), guest.volume.clone(), workload.router.clone()],
             explained_at,
             working_guests: CpuWaits::read(std::slice::from_ref(&guest.server.id)),
+            explained_guests: CpuWaits::default(),
         };
         let mut targets = Vec::from(workload.guests().map(probe_server));
         let members = targets.iter().flat_map(|target| target.resources.clone());
         let resources: Vec<String> = members.chain([workload.balancer.clone()]).collect();
         for (name, probe) in [("balancer", Probe::start_http(workload)), ("overlay", Probe::start_udp(workload))] {
-            let working_guests = CpuWaits::read(&resources);
-            targets.push(Target { name, probe, resources: resources.clone(), explained_at, working_guests });
+            targets.push(Target {
+                name,
+                probe,
+                resources: resources.clone(),
+                explained_at,
+                working_guests: CpuWaits::read(&resources),
+                explained_guests: CpuWaits::default(),
+            });
         }
         Observer { targets, queries: 0, avoided_host: None }
     }
@@ -189,16 +198,17 @@ impl Observer {
             if let Some(loss) = results.data_loss {
                 bail!("the server `{name}` has lost data: {loss}");
             }
+            let guests = CpuWaits::read(&target.resources);
             if explains_all || status.explains_any(&target.resources) {
                 target.explained_at = Instant::now();
+                target.explained_guests = guests.clone();
             }
-            let guests = CpuWaits::read(&target.resources);
             let Some(since) = results.failing_since else {
                 target.working_guests = guests;
                 continue;
             };
             let unexplained = since.max(target.explained_at).elapsed();
-            let cpu_wait = guests.find_longest_since(&target.working_guests);
+            let cpu_wait = guests.find_longest(&target.working_guests, &target.explained_guests);
             ensure!(
                 unexplained < UNEXPLAINED_MAX + cpu_wait,
                 "the probe `{name}` has failed for {unexplained:.0?} without a named cause ({}), and a restarted guest \
