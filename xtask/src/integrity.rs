@@ -22,7 +22,7 @@ mod layered;
 mod power_cut;
 mod random;
 mod server;
-mod site;
+pub(crate) mod site;
 mod tally;
 
 use std::path::{Path, PathBuf};

@@ -145,7 +145,7 @@ fn prepare_project(api: &Api) -> anyhow::Result<()> {
 }
 
 /// The QEMU processes of a server, or the exporter of a volume. `/proc` shows only this scenario's processes.
-pub(super) fn find_qemus(id: &str) -> BTreeSet<u32> {
+pub(crate) fn find_qemus(id: &str) -> BTreeSet<u32> {
     let option = format!("\0-name\0guest={id}-");
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
