@@ -86,7 +86,7 @@ await_ping() {
   local deadline=$((SECONDS + 600))
   for address; do
     until site ping -c1 -W2 -s1472 -M 'do' "$address" > /dev/null; do
-      [ $SECONDS -lt $deadline ]
+      [ $SECONDS -lt $deadline ] || { echo "$manager, after $SECONDS s: $address does not answer"; return 1; }
       sleep 1
     done
     echo "$manager, after $SECONDS s: $address answers"
@@ -158,6 +158,8 @@ check() {
 show_state() {
   ip -brief address
   journalctl --no-pager --lines 60 --unit 'mainstay-*' --unit networking --unit systemd-networkd
+  # A guest of an emulated host may simply still be booting.
+  find /var/lib/mainstay* -name console.log -exec tail --verbose --lines 15 {} +
   mainstay status
 }
 
