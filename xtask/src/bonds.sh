@@ -127,12 +127,31 @@ assert_bridged() {
   [ "$(wc -w < /sys/class/net/bond0/bonding/slaves)" = 2 ]
 }
 
+# `expect_failure TEXT COMMAND...`. The text shows that the command has failed for the intended reason.
+expect_failure() {
+  local output
+  if output=$("${@:2}" 2>&1); then return 1; fi
+  echo "$output"
+  [[ $output == *"$1"* ]]
+}
+
+# A bridge that receives nothing makes the host revert. That must leave the bond whole.
+check_revert() {
+  nft 'add table bridge deaf; add chain bridge deaf input { type filter hook input priority 0; policy drop; }'
+  expect_failure 'it has reverted the change' mainstay lan connect --range 10.0.0.60-10.0.0.99 --yes
+  nft delete table bridge deaf
+  [ ! -e /sys/class/net/br-lan ]
+  ip route show default | grep bond0
+  [ "$(ip -brief link show up master bond0 | wc -l)" = 2 ]
+  await_ping 10.0.0.1 10.0.30.1
+}
+
 connect() {
   tar -C /payload/package --exclude=./DEBIAN -c . | tar -C / --keep-directory-symlink -x
   DPKG_MAINTSCRIPT_PACKAGE=mainstay sh /payload/package/DEBIAN/postinst configure
   mainstay host setup --allow-network-changes --address 10.0.0.1
-  # The host itself receives that VLAN.
-  if mainstay lan connect --vlan 30 --subnet 10.0.30.0/24 --range 10.0.30.60-10.0.30.99 --yes; then return 1; fi
+  expect_failure 'itself receives VLAN 30' mainstay lan connect --vlan 30 --subnet 10.0.30.0/24 --range 10.0.30.60-10.0.30.99 --yes
+  check_revert
   mainstay lan connect --vlan 20 --subnet 10.0.20.0/24 --gateway 10.0.20.9 --range 10.0.20.60-10.0.20.99 --yes
   mainstay lan connect --range 10.0.0.60-10.0.0.99 --yes
   create_server vlan-20 10.0.20.60

@@ -214,7 +214,14 @@ pub(super) fn deactivate(nic: &Nic) {
 
 /// Configures the NIC from the restored files.
 pub(super) fn reactivate(nic: &Nic) -> Result<(), LanError> {
-    programs::run("ifup", &["--force", "--ignore-errors", &nic.name]).map(drop)
+    let mut arguments = vec!["--force", "--ignore-errors"];
+    if nic.kind == "bond" {
+        // The hook of ifenslave sets each port down to add it to the bond, and leaves it down if it is a port already.
+        // The bond was never taken down, so the effects of all hooks are still in place.
+        arguments.push("--no-scripts");
+    }
+    arguments.push(&nic.name);
+    programs::run("ifup", &arguments).map(drop)
 }
 
 /// Stops them without a release of their leases.
