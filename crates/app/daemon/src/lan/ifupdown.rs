@@ -215,9 +215,10 @@ pub(super) fn deactivate(nic: &Nic) {
 /// Configures the NIC from the restored files.
 pub(super) fn reactivate(nic: &Nic) -> Result<(), LanError> {
     let mut arguments = vec!["--force", "--ignore-errors"];
-    if nic.kind == "bond" {
+    if ["bond", "vlan"].contains(&nic.kind.as_str()) {
         // The hook of ifenslave sets each port down to add it to the bond, and leaves it down if it is a port already.
-        // The bond was never taken down, so the effects of all hooks are still in place.
+        // For a VLAN device such as `bond0.30`, `--force` also runs the hooks of its parent.
+        // Neither device was taken down, so the effects of all hooks are still in place.
         arguments.push("--no-scripts");
     }
     arguments.push(&nic.name);
