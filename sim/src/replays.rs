@@ -68,6 +68,13 @@ mod tests {
     }
 
     #[test]
+    fn automatic_backup_replays() {
+        let script = Script::Schedule(script::ScheduleCase::Automatic);
+        let text = assert_replays(&record(script, &[]), script.name());
+        assert!(text.contains("add volume backups"), "{text}");
+    }
+
+    #[test]
     fn live_migration_replays() {
         let text = assert_replays(&record(Script::Change(Change::Live), &[]), "live migration");
         assert!(text.contains("Perform (build)") && text.contains("Perform (migration)"), "{text}");

@@ -12,7 +12,8 @@ use crate::wire::{self, WireField};
 use crate::{PLACEHOLDER, urls};
 
 /// The properties that workflows read, beside those that select virtual hardware.
-const INTERPRETED_PROPERTIES: [&str; 4] = ["backup_type", "image_id", "image_type", "instance_uuid"];
+const INTERPRETED_PROPERTIES: [&str; 5] =
+    ["backup_type", "image_id", "image_type", "instance_uuid", "os_glance_automatic"];
 const HARDWARE_PREFIX: &str = "hw_";
 
 /// `None` if `bytes` are not such a message.
