@@ -3,6 +3,7 @@
 mod agent_restarts;
 mod hard_reboots;
 mod last_copies;
+mod lost_stops;
 
 use std::sync::Arc;
 use std::time::Duration;

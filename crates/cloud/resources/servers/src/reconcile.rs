@@ -1,6 +1,7 @@
 //! Compares the inventory of a node that has connected with the records, and corrects these differences.
 //!
 //! - A server whose guest or root disk is missing, or whose host was removed, goes into error until they return.
+//! - A server whose guest was stopped by a command without a response is shown as stopped.
 //! - A volume whose data is missing on its host gets a fault, so that its owner sees `error`. The fault ends if the data returns.
 //! - The volumes that a node has yet to write for a stopped server are written.
 //! - An unknown guest that the node no longer has is removed from its session.
@@ -14,6 +15,7 @@
 mod claims;
 mod follow;
 mod lost;
+mod stopped;
 pub(crate) mod unwritten;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -214,11 +216,15 @@ impl Reconciler {
         if is_complete { Ok(()) } else { Err(DeferReason("a volume differs from its record, and is busy".into())) }
     }
 
-    async fn inventory(&self, node: &str) -> Result<Inventory, DeferReason> {
+    fn open_client(&self, node: &str) -> Result<AgentServiceClient<rpc::Channel>, DeferReason> {
         let target = self.sessions.target(node).ok_or_else(|| DeferReason(format!("node {node} is not connected")))?;
         let cx = Cx::root(&self.ring, None, self.ring.world().now() + ANSWER_WAIT_MAX);
         let client = AgentServiceClient::new(self.peers.channel(&target, &cx));
-        let mut client = client.max_decoding_message_size(INVENTORY_BYTES_MAX);
+        Ok(client.max_decoding_message_size(INVENTORY_BYTES_MAX))
+    }
+
+    async fn inventory(&self, node: &str) -> Result<Inventory, DeferReason> {
+        let mut client = self.open_client(node)?;
         let response = client.take_stock(TakeStockRequest::default()).await.map_err(rpc::Error::from)?.into_inner();
         let guests = response.guests.into_iter().filter_map(|it| Some((Uuid::from_slice(&it.guest).ok()?, it)));
         let volumes = response.volumes.iter().filter_map(|id| Uuid::from_slice(id).ok());

@@ -23,8 +23,8 @@ use crate::{outage, step};
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A server's record, as it was before the inventory.
-struct PlacedServer {
-    server: Server,
+pub(super) struct PlacedServer {
+    pub(super) server: Server,
     revision: Revision,
     was_busy: bool,
 }
@@ -66,7 +66,7 @@ impl PlacedServer {
     }
 
     /// Adds `next` to `txn`, if the server is idle.
-    fn replace(&self, reader: &Reader<'_>, next: &Server, txn: &mut Txn) -> Result<(), DeferReason> {
+    pub(super) fn replace(&self, reader: &Reader<'_>, next: &Server, txn: &mut Txn) -> Result<(), DeferReason> {
         self.require_idle(reader)?;
         txn.absent(busy_key(&next.id.to_string())).replace(next.key(), self.revision, next.encode());
         Ok(())
@@ -84,14 +84,14 @@ impl Reconciler {
         // First, so that an unwritten boot volume does not count as lost.
         let mut result = self.write_volumes(node, &inventory).await;
         let is_restored = self.view.revision().generation() > Generation::FIRST;
-        for found in placed {
+        for found in &placed {
             if is_restored && is_deleted(&found.server, &inventory) {
-                result = result.and(self.commit(|reader, txn| self.repeat_deletion(reader, &found, txn)).await);
+                result = result.and(self.commit(|reader, txn| self.repeat_deletion(reader, found, txn)).await);
             } else if let Some(next) = self.view.peek(|reader| correct(reader, &found.server, &inventory, now)) {
                 result = result.and(self.commit(|reader, txn| found.replace(reader, &next, txn)).await);
             }
         }
-        result
+        result.and(self.record_stops(node, &placed, &inventory).await)
     }
 
     /// Puts a server into the bin whose deletion is newer than the restored records. As a lost server it would be rebuilt, and
