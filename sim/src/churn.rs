@@ -305,11 +305,20 @@ async fn release(cell: &Cell) -> Option<String> {
         let reservations = reservations(cell);
         if reservations.is_empty() {
             cell.outside.sleep(SETTLING).await;
+            await_erasures(cell).await;
             return None;
         }
         if cell.outside.now().since(start) > CLOCKS_DIFFER_MAX {
             return Some(format!("{CLOCKS_DIFFER_MAX:?} after the last fault: {}", reservations.join("; ")));
         }
+        cell.outside.sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// An entry of the recycle bin can expire at any moment, also in a healed cell. The checks report an erasure that does not end.
+async fn await_erasures(cell: &Cell) {
+    let deadline = cell.outside.now() + SETTLING;
+    while !invariants::bin::pending(cell).is_empty() && cell.outside.now() < deadline {
         cell.outside.sleep(POLL_INTERVAL).await;
     }
 }
