@@ -102,8 +102,9 @@ impl Scenario {
     }
 }
 
-/// The limits of a run: about ten times the usual.
-const LIMITS: Limits = Limits { steps: 2_000_000, nanos: 8 * 24 * 3600 * 1_000_000_000 };
+/// The limits of a run: about ten times the usual steps. The time covers a storm's four idle days, after the 30 for which a
+/// wrong clock may delay the expiry of the recycle bin.
+const LIMITS: Limits = Limits { steps: 2_000_000, nanos: 38 * 24 * 3600 * 1_000_000_000 };
 
 /// The limits of a run with a planted bug: it need only be seen not to end, and runs that retry for ever are slow.
 const LIMITS_PLANTED: Limits = Limits { steps: 400_000, ..LIMITS };
