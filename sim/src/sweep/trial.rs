@@ -323,7 +323,13 @@ async fn play(
     }
     // The cell is idle once a replica's record is gone, but its file is removed after that commit is acknowledged.
     world.sleep(POLL_FAST).await;
-    trial.violations.extend(churn::judge(&cell, &oracle, true).await);
+    let mut after_restart = churn::judge(&cell, &oracle, true).await;
+    if !after_restart.is_empty() {
+        // An image service serves before it has compared its records with its files, and retries that after an error.
+        world.sleep(SETTLING).await;
+        after_restart = churn::judge(&cell, &oracle, true).await;
+    }
+    trial.violations.extend(after_restart);
     trial.violations.append(&mut oracle.lock().complaints);
     if plan.is_empty() {
         trial.violations.extend(script.missed(&cell));
