@@ -3,7 +3,7 @@
 //! A simulator that finds nothing proves little; one that finds each of these shows which kinds of mistake it would not
 //! miss. A surviving bug shows which fault or invariant is missing.
 //!
-//! First each workflow runs without faults, which takes a moment. Then comes the sweep: it tries every boundary between
+//! Unless a case is known to show the bug, each workflow first runs without faults. Then comes the sweep: it tries every boundary between
 //! effects, so no change of the product that shifts the order of tasks can hide a bug from it. Bugs that need several
 //! coinciding faults are left to storms, seed by seed. (A few storms come after the sweep of one workflow, because they
 //! find in a second some bugs that no other workflow shows.)
@@ -13,6 +13,7 @@ use std::ops::Range;
 use planted::Bug;
 
 use crate::run::{self, Scenario};
+use crate::sweep::script::{IsolationCase, UndoCase};
 use crate::sweep::{self, Change, Data, Script, trial};
 
 /// The order of tasks in the sweep.
@@ -51,7 +52,7 @@ pub fn hunt(bug: Bug) -> Option<Detection> {
     if matches!(bug, Bug::TrustsLaggingView | Bug::LoadRevivesDeleted | Bug::ForwardedCommitIsUnfenced) {
         return by_storm(bug, Scenario::Merging, FEW.start..MORE.end);
     }
-    if let Some(found) = only_in(bug).and_then(single) {
+    if let Some(found) = find_first_case(bug).and_then(single) {
         return Some(found);
     }
     let all: Vec<Script> = Script::all().collect();
@@ -65,23 +66,23 @@ pub fn hunt(bug: Bug) -> Option<Detection> {
     found.or_else(|| others.iter().copied().find_map(single)).or_else(|| storms(MORE))
 }
 
-/// The workflow to begin with, for bugs in code that no other one reaches.
-fn only_in(bug: Bug) -> Option<Script> {
-    let cases = [
-        (Bug::SourceKeepsMigratedGuest, Change::Live),
-        (Bug::DestinationTakesRetainedGuest, Change::Live),
-        (Bug::ResumesUnasked, Change::Fence),
-        (Bug::EvacuatesUnfenced, Change::Unfenced),
+/// The case to begin with, because it is known to show the bug. A search of the cases before it can take hours.
+fn find_first_case(bug: Bug) -> Option<Script> {
+    let cases: [(Script, &[Bug]); 12] = [
+        (Script::Boot, &[Bug::TakesUnderTheOldEpoch, Bug::TakesOverUnchecked, Bug::JournalsWithoutTheOperation]),
+        (Script::Boot, &[Bug::AFailureIsClean, Bug::ForgetsSentStep, Bug::UnknownIsNo, Bug::UndoIsGivenUp]),
+        (Script::Boot, &[Bug::UndoKeepsThePorts, Bug::TriesAnotherNode, Bug::HandsOverTheEnded]),
+        (Script::Boot, &[Bug::UnknownIsAccepted, Bug::UnknownIsRefused, Bug::ActsBeforeTheLog]),
+        (Script::RebootHard, &[Bug::ForgetsEndedSteps]),
+        (Script::Change(Change::Live), &[Bug::SourceKeepsMigratedGuest, Bug::DestinationTakesRetainedGuest]),
+        (Script::Change(Change::Fence), &[Bug::ResumesUnasked]),
+        (Script::Change(Change::Unfenced), &[Bug::EvacuatesUnfenced]),
+        (Script::Data(Data::RestoreCorrupt), &[Bug::RestoresUnverified]),
+        (Script::Data(Data::Drain), &[Bug::IgnoresFailedCopy]),
+        (Script::Isolation(IsolationCase::Silent), &[Bug::EvacuatesBeforeExpiry, Bug::RenewsWithStaleGuest]),
+        (Script::Undo(UndoCase::Purge), &[Bug::ReleasesDuringRestore]),
     ];
-    let of_data = [(Bug::RestoresUnverified, Data::RestoreCorrupt), (Bug::IgnoresFailedCopy, Data::Drain)];
-    let isolation = Script::Isolation(sweep::script::IsolationCase::Silent);
-    let mut all = cases
-        .map(|(bug, it)| (bug, Script::Change(it)))
-        .into_iter()
-        .chain(of_data.map(|(bug, it)| (bug, Script::Data(it))))
-        .chain([Bug::EvacuatesBeforeExpiry, Bug::RenewsWithStaleGuest].map(|bug| (bug, isolation)))
-        .chain([(Bug::ReleasesDuringRestore, Script::Undo(sweep::script::UndoCase::Purge))]);
-    all.find(|(planted, _)| *planted == bug).map(|(_, script)| script)
+    cases.into_iter().find(|(_, bugs)| bugs.contains(&bug)).map(|(script, _)| script)
 }
 
 /// The first plan that fails with the bug and passes without it.
