@@ -30,6 +30,8 @@ use crate::sweep::trial;
 const ATTEMPTS_MAX: u32 = 20;
 /// The pause after an attempt grows by this much, so that the last attempts follow the sweep's pause of the store.
 const BACKOFF_STEP: Duration = Duration::from_secs(10);
+/// Time for a commit that is in flight.
+const LATE_COMMIT: Duration = Duration::from_secs(1);
 /// Longer than the rest of a preparation.
 const RETENTION_SHORT: Duration = Duration::from_secs(120);
 /// An undo that is requested this long before the expiry wins, unless a fault delays it.
@@ -228,6 +230,11 @@ async fn repeat_undo(cell: &Cell, oracle: &Mutex<Oracle>) {
     for attempt in 1..=ATTEMPTS_MAX {
         if trial::wait_idle(cell).await.is_err() {
             return;
+        }
+        if attempt == 1 && recycling::list_entries(cell).is_empty() {
+            // An API that resumes after a pause sends its commit, although the request has timed out.
+            cell.outside.sleep(LATE_COMMIT).await;
+            settle(cell).await;
         }
         let entries = recycling::list_entries(cell);
         // A paused store may still commit a deletion whose request has timed out.
