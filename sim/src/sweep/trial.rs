@@ -326,8 +326,10 @@ async fn play(
     let mut after_restart = churn::judge(&cell, &oracle, true).await;
     if !after_restart.is_empty() {
         // An image service serves before it has compared its records with its files, and retries that after an error.
+        // Only the checks of that comparison get more time.
+        after_restart = churn::judge(&cell, &oracle, false).await;
         world.sleep(SETTLING).await;
-        after_restart = churn::judge(&cell, &oracle, true).await;
+        after_restart.extend(churn::judge(&cell, &oracle, true).await);
     }
     trial.violations.extend(after_restart);
     trial.violations.append(&mut oracle.lock().complaints);
