@@ -32,6 +32,12 @@ pub(super) fn check(scene: &Scene<'_>) -> Vec<String> {
         if let Some(complaint) = differs(server, actual, scene.oracle.resumes) {
             complaints.push(complaint);
         }
+        // Its tenant would write to a disk that the next reconfiguration erases.
+        if server.state.rescue_image().is_none()
+            && actual.is_some_and(|(node, _)| scene.machine.is_rescued(node, *guest))
+        {
+            complaints.push(format!("{} is {}, and boots from a rescue disk", server.name, server.vm_state()));
+        }
     }
     complaints
 }

@@ -10,6 +10,7 @@ mod drain;
 mod flavor_limits;
 mod hosts;
 mod local_disks;
+mod lost_responses;
 mod own_disks;
 mod pauses;
 mod refusals;

@@ -65,6 +65,7 @@ pub(crate) fn inventory(
         };
         let spec = spec_of(found.guest);
         let parts = spec.iter().flat_map(|spec| spec.assignment.parts.clone()).map(Into::into).collect();
+        let rescue = spec.as_ref().and_then(|spec| spec.rescue.as_ref()).map(Into::into);
         let has_unwritten_volumes = spec.is_some_and(|spec| spec.volumes.iter().any(|volume| volume.fresh));
         sent::InventoryGuest {
             guest: bytes(found.guest.as_uuid()),
@@ -72,6 +73,7 @@ pub(crate) fn inventory(
             run,
             parts,
             has_unwritten_volumes,
+            rescue,
         }
     };
     sent::TakeStockResponse {

@@ -1,6 +1,6 @@
 //! The local disks of fake guests: their content, which is a count of writes, and the retained ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use driver::pool::DiskShortfall;
@@ -20,6 +20,10 @@ pub(crate) struct RetainedDisk {
 pub(crate) struct NodeDisks {
     /// Only of disks that have been written to.
     pub(crate) contents: BTreeMap<GuestId, u64>,
+    /// The contents before a resize, until that is confirmed or reverted.
+    pub(crate) pre_resize: BTreeMap<GuestId, u64>,
+    /// The guests that boot from a rescue disk.
+    pub(crate) rescued: BTreeSet<GuestId>,
     pub(crate) retained: BTreeMap<GuestId, RetainedDisk>,
     pub(crate) shortfall: Option<DiskShortfall>,
 }

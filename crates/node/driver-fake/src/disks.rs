@@ -1,7 +1,7 @@
 //! Writes, removes, retains and reuses the local disks of fake guests.
 
 use driver::pool::DiskShortfall;
-use driver::{Assignment, DriverError, FirmwareState, GuestId, ObservedState};
+use driver::{Assignment, DiskChange, DriverError, FirmwareState, GuestId, GuestSpec, ObservedState};
 
 use crate::disk_table::RetainedDisk;
 use crate::machine::FakeMachine;
@@ -31,6 +31,11 @@ impl FakeMachine {
         }
     }
 
+    /// Whether `guest` boots from a rescue disk on `node`.
+    pub fn is_rescued(&self, node: &str, guest: GuestId) -> bool {
+        self.disks.lock().node(node).rescued.contains(&guest)
+    }
+
     /// Makes `node` report that its disk lacks this many bytes; 0: it has enough space.
     pub fn set_disk_shortfall(&self, node: &str, bytes: u64) {
         let report = DiskShortfall { measured_us: self.world.wall().as_micros(), bytes };
@@ -45,8 +50,33 @@ impl FakeMachine {
         self.set(node, guest, None)?;
         self.parts.lock().release(node, guest);
         self.disks.lock().node(node).contents.remove(&guest);
+        self.disks.lock().node(node).rescued.remove(&guest);
+        self.forget_pre_resize_disk(node, guest);
         self.firmware_states.remove(node, guest);
         self.attach_all(node, guest, &[])
+    }
+
+    /// Selects the boot disk, and updates the content that a revert returns to. Every resize counts as growing the disk.
+    pub(crate) fn reconfigure_disks(&self, node: &str, spec: &GuestSpec, change: &DiskChange) {
+        let guest = spec.id;
+        let mut table = self.disks.lock();
+        let disks = table.node(node);
+        disks.rescued.remove(&guest);
+        disks.rescued.extend(spec.rescue.as_ref().map(|_| guest));
+        match change {
+            // A real disk that has grown already is not copied again.
+            DiskChange::Grow => {
+                let content = disks.contents.get(&guest).copied().unwrap_or(0);
+                disks.pre_resize.entry(guest).or_insert(content);
+            }
+            DiskChange::Revert => disks.contents.extend(disks.pre_resize.remove_entry(&guest)),
+            DiskChange::Rebuild(_) => drop(disks.pre_resize.remove(&guest)),
+            DiskChange::Unchanged | DiskChange::RecreateLocal => {}
+        }
+    }
+
+    pub(crate) fn forget_pre_resize_disk(&self, node: &str, guest: GuestId) {
+        self.disks.lock().node(node).pre_resize.remove(&guest);
     }
 
     pub(crate) fn retain_guest(&self, node: &str, guest: GuestId, owner: GuestId) -> Result<(), DriverError> {

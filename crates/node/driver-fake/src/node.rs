@@ -346,6 +346,7 @@ impl Hypervisor for FakeDriver {
             if let DiskChange::Rebuild(Some(root)) = disk {
                 self.content(root, images).await?;
             }
+            self.machine.reconfigure_disks(&self.node, guest, disk);
             retain_as.map_or(Ok(()), |owner| self.machine.retain_disk(&self.node, guest.id, owner))
         })
         .await
@@ -368,8 +369,12 @@ impl Hypervisor for FakeDriver {
         Ok(self.machine.firmware_state(&self.node, guest))
     }
 
-    async fn ensure_confirmed(&self, _guest: GuestId) -> Result<(), DriverError> {
-        self.call("confirm", DriverCall::Reconfigure, async { Ok(()) }).await
+    async fn ensure_confirmed(&self, guest: GuestId) -> Result<(), DriverError> {
+        self.call("confirm", DriverCall::Reconfigure, async {
+            self.machine.forget_pre_resize_disk(&self.node, guest);
+            Ok(())
+        })
+        .await
     }
 
     fn describe_machine(&self, _guest: GuestId) -> String {

@@ -3,7 +3,7 @@
 mod agent_restarts;
 mod hard_reboots;
 mod last_copies;
-mod lost_stops;
+mod lost_responses;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! | step | effect | live | cold, resize | same node | evacuation, unshelve |
 //! | --- | --- | --- | --- | --- | --- |
 //! | [`claim`] | capacity on the destination, and the placement epoch | × | × | × | × |
-//! | [`receive`] | the destination creates the guest, paused | × | × | | × |
+//! | [`receive`] | the destination creates the guest, paused, or discards old disks | × | × | × | × |
 //! | stop | | | × | | |
 //! | send | transfers disks and memory; the source logs that the guest has left | × | × | | |
 //! | adopt | the destination adopts the guest, or deletes it | × | × | | × |

@@ -4,7 +4,7 @@
 //! `Change` (call): the command. `RollBack` (call): restores the guest's previous configuration if the change failed, and
 //! puts the local disks that a rebuild has replaced into the recycle bin.
 //! `RecordState` (store). The server goes into error only if the rollback fails too, as after a rebuild that had
-//! already replaced the disk.
+//! already replaced the disk. A failed unrescue leaves it rescued.
 
 pub(crate) mod accept;
 mod replaced_volumes;
@@ -252,7 +252,8 @@ impl Step<ServerOperationState> for RecordState {
                 server = kind.next(&server, &input);
             }
             step::apply_guest_state(&mut server, guest_state, state.run);
-            if guest_state == GuestState::Unspecified as i32 {
+            // A start after an error would boot the rescue disk that the node may still have, and show the server as active.
+            if guest_state == GuestState::Unspecified as i32 && kind != ChangeKind::Unrescue {
                 server.state = State::Error(Some(Fault::internal(step::last_error(state).unwrap_or_default(), now)));
             } else if kind == ChangeKind::Suspend {
                 server.state = State::Suspended;

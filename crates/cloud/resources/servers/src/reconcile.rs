@@ -2,6 +2,7 @@
 //!
 //! - A server whose guest or root disk is missing, or whose host was removed, goes into error until they return.
 //! - A server whose guest was stopped by a command without a response is shown as stopped.
+//! - A server whose guest boots from a rescue disk is shown as rescued.
 //! - A volume whose data is missing on its host gets a fault, so that its owner sees `error`. The fault ends if the data returns.
 //! - The volumes that a node has yet to write for a stopped server are written.
 //! - An unknown guest that the node no longer has is removed from its session.
@@ -15,6 +16,8 @@
 mod claims;
 mod follow;
 mod lost;
+mod placed;
+mod rescued;
 mod stopped;
 pub(crate) mod unwritten;
 
@@ -38,6 +41,7 @@ use volumes::{Attachment, VolumeRecord};
 use world::Mono;
 use world::ids::uuid::Uuid;
 
+use self::placed::PlacedServer;
 use crate::accept::Servers;
 use crate::location::BY_NODE;
 
@@ -166,9 +170,23 @@ impl Reconciler {
         let is_restored = self.view.revision().generation() > Generation::FIRST;
         let followed = if is_restored { self.follow(node).await } else { Ok(()) };
         let volumes = self.mark_missing_volumes(node).await;
-        let servers = self.mark_lost_servers(node).await;
+        let servers = self.compare_servers(node).await;
         let unknown = self.forget_absent_guests(node).await;
         servers.and(volumes).and(followed).and(unknown)
+    }
+
+    async fn compare_servers(&self, node: &str) -> Result<(), DeferReason> {
+        if self.view.peek(|reader| reader.keys_by(BY_NODE, node).next().is_none()) {
+            return Ok(());
+        }
+        let placed = self.view.read_skipping_unreadable(|reader| PlacedServer::all_on(reader, node)).await?;
+        let inventory = self.inventory(node).await?;
+        // First, so that an unwritten boot volume does not count as lost.
+        let written = self.write_volumes(node, &inventory).await;
+        let lost = self.mark_lost_servers(&placed, &inventory).await;
+        let rescued = self.record_rescues(&placed, &inventory).await;
+        let stopped = self.record_stops(node, &placed, &inventory).await;
+        written.and(lost).and(rescued).and(stopped)
     }
 
     /// A deletion can finish between a node's session request and its handling. That guest then has no record, and

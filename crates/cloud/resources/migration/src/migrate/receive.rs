@@ -1,10 +1,12 @@
 //! Creates the guest on the destination, paused and without its ports. It cannot run until it is adopted, so an
 //! unresponsive destination can be abandoned: it is sent a command to delete the guest when it reconnects.
+//!
+//! For a resize on the same node, it only deletes the disks that an earlier resize has left there.
 
 use async_trait::async_trait;
 use coordinator::{Advance, Effect, StepCx, StepError, UndoableStep};
 use dispatch::CommandOutcome;
-use node_spec::{Failure, GuestSpec, IncomingMigration, MigrationPorts, MigrationState, Power, failure};
+use node_spec::{Failure, GuestSpec, IncomingMigration, MigrationPorts, MigrationState, MigrationStep, Power, failure};
 use proto::agent::v1 as wire;
 use proto::agent::v1::agent_service_client::AgentServiceClient;
 use proto::agent::v1::perform_request::Action;
@@ -40,6 +42,13 @@ impl Receive {
                 StepError::retry(Failure::from_details(error.reason, &error.details))
             }
         })
+    }
+
+    /// A node still has the disks from before an earlier resize if it was fenced at the end of that. A revert or a
+    /// rollback would restore them, and lose all writes since. This step precedes both, and its failure triggers neither.
+    async fn discard_pre_resize_disks(&self, cx: &StepCx, node: &str) -> Result<(), StepError> {
+        let confirm = Action::Migration((&MigrationStep::Confirm).into());
+        step::send_unless_fenced(&self.0, cx, node, confirm).await?.done_or_fail(cx).map(drop)
     }
 
     async fn command(
@@ -127,6 +136,9 @@ impl UndoableStep<MigrateOperationState> for Receive {
             let address = MigrationPorts::try_from(reception).ok().and_then(|ports| ports.address);
             state.migration_address = address.map(|address| address.to_string()).unwrap_or_default();
             state.endpoint = self.0.sessions.target(&state.to).map(|target| target.endpoint).unwrap_or_default();
+            records = MigrationRecords::read(cx).await.map_err(as_unknown_outcome)?;
+        } else if !records.is_revert() {
+            self.discard_pre_resize_disks(cx, &state.from).await?;
             records = MigrationRecords::read(cx).await.map_err(as_unknown_outcome)?;
         }
         if !records.is_revert() {

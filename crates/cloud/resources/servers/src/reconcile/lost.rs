@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use coordinator::record::busy_key;
 use placement::Node;
 use proto::agent::v1::GuestState;
 use proto::compute::state::v1::ServerOperation;
-use store::{CompleteView, Generation, Reader, Record, Revision, Txn};
+use store::{CompleteView, Generation, Reader, Record, Txn};
 use telemetry::Cx;
-use volumes::volume::BY_HOST;
-use volumes::{Attachment, VolumeRecord};
+use volumes::VolumeRecord;
 use world::{Wall, World};
 
+use super::placed::PlacedServer;
 use super::{ANSWER_WAIT_MAX, DeferReason, Inventory, Reconciler};
-use crate::location::BY_NODE;
 use crate::operation::DELETE;
 use crate::recycle::retention::REPEATED_DELETION;
 use crate::server::{Server, Task};
@@ -22,76 +20,24 @@ use crate::{outage, step};
 /// The least time between two searches for removed nodes.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A server's record, as it was before the inventory.
-pub(super) struct PlacedServer {
-    pub(super) server: Server,
-    revision: Revision,
-    was_busy: bool,
-}
-
-impl PlacedServer {
-    fn all_on(reader: &Reader<'_>, node: &str) -> Vec<PlacedServer> {
-        PlacedServer::collect(reader, reader.by::<Server>(BY_NODE, node).flatten())
-    }
-
-    /// The servers on `node`, and those on other nodes that boot from its disk.
-    fn all_depending_on(reader: &Reader<'_>, node: &str) -> Vec<PlacedServer> {
-        let importers = reader.by::<VolumeRecord>(BY_HOST, node).flatten().filter_map(|(volume, _)| {
-            let root = reader.get::<Attachment>(&volume.id).ok()?.filter(|(it, _)| it.is_root)?.0;
-            let server = reader.get::<Server>(&root.server.into()).ok()?;
-            server.filter(|(server, _)| server.node.as_deref().is_some_and(|own| own != node))
-        });
-        PlacedServer::collect(reader, reader.by::<Server>(BY_NODE, node).flatten().chain(importers))
-    }
-
-    fn collect(reader: &Reader<'_>, servers: impl Iterator<Item = (Server, Revision)>) -> Vec<PlacedServer> {
-        servers
-            .map(|(server, revision)| PlacedServer {
-                was_busy: reader.entry(&busy_key(&server.id.to_string())).is_some(),
-                server,
-                revision,
-            })
-            .collect()
-    }
-
-    /// Fails if an operation may have caused the difference from the inventory.
-    fn require_idle(&self, reader: &Reader<'_>) -> Result<(), DeferReason> {
-        let server = &self.server;
-        let is_unchanged = reader.entry(&server.key()).is_some_and(|entry| entry.modified == self.revision);
-        let is_busy = self.was_busy || reader.entry(&busy_key(&server.id.to_string())).is_some();
-        if !is_unchanged || is_busy || server.task.is_some() {
-            return Err(DeferReason(format!("server {} is busy", server.id)));
-        }
-        Ok(())
-    }
-
-    /// Adds `next` to `txn`, if the server is idle.
-    pub(super) fn replace(&self, reader: &Reader<'_>, next: &Server, txn: &mut Txn) -> Result<(), DeferReason> {
-        self.require_idle(reader)?;
-        txn.absent(busy_key(&next.id.to_string())).replace(next.key(), self.revision, next.encode());
-        Ok(())
-    }
-}
-
 impl Reconciler {
-    pub(super) async fn mark_lost_servers(&self, node: &str) -> Result<(), DeferReason> {
-        if self.view.peek(|reader| reader.keys_by(BY_NODE, node).next().is_none()) {
-            return Ok(());
-        }
-        let placed = self.view.read_skipping_unreadable(|reader| PlacedServer::all_on(reader, node)).await?;
-        let inventory = self.inventory(node).await?;
+    /// `placed` was read before `inventory`.
+    pub(super) async fn mark_lost_servers(
+        &self,
+        placed: &[PlacedServer],
+        inventory: &Inventory,
+    ) -> Result<(), DeferReason> {
         let now = self.ring.world().wall();
-        // First, so that an unwritten boot volume does not count as lost.
-        let mut result = self.write_volumes(node, &inventory).await;
+        let mut result = Ok(());
         let is_restored = self.view.revision().generation() > Generation::FIRST;
-        for found in &placed {
-            if is_restored && is_deleted(&found.server, &inventory) {
+        for found in placed {
+            if is_restored && is_deleted(&found.server, inventory) {
                 result = result.and(self.commit(|reader, txn| self.repeat_deletion(reader, found, txn)).await);
-            } else if let Some(next) = self.view.peek(|reader| correct(reader, &found.server, &inventory, now)) {
+            } else if let Some(next) = self.view.peek(|reader| correct(reader, &found.server, inventory, now)) {
                 result = result.and(self.commit(|reader, txn| found.replace(reader, &next, txn)).await);
             }
         }
-        result.and(self.record_stops(node, &placed, &inventory).await)
+        result
     }
 
     /// Puts a server into the bin whose deletion is newer than the restored records. As a lost server it would be rebuilt, and

@@ -6,7 +6,7 @@
 use proto::agent::v1::{GuestReport, GuestState, ListGuestsRequest};
 use world::ids::uuid::Uuid;
 
-use super::lost::PlacedServer;
+use super::placed::PlacedServer;
 use super::{DeferReason, Inventory, Reconciler};
 use crate::server::{Server, State};
 use crate::step;
