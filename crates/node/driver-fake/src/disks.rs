@@ -56,8 +56,23 @@ impl FakeMachine {
         self.attach_all(node, guest, &[])
     }
 
+    pub(crate) fn reconfigure_guest(
+        &self,
+        node: &str,
+        spec: &GuestSpec,
+        change: &DiskChange,
+    ) -> Result<(), DriverError> {
+        self.parts.lock().release(node, spec.id);
+        self.devices.lock().reserve(node, spec.id, &spec.assignment)?;
+        for own in spec.volumes.iter().filter(|it| it.is_server_disk && *change == DiskChange::Grow) {
+            self.resize((node, Some(spec.id)), &own.location(), own.gib)?;
+        }
+        self.reconfigure_disks(node, spec, change);
+        Ok(())
+    }
+
     /// Selects the boot disk, and updates the content that a revert returns to. Every resize counts as growing the disk.
-    pub(crate) fn reconfigure_disks(&self, node: &str, spec: &GuestSpec, change: &DiskChange) {
+    fn reconfigure_disks(&self, node: &str, spec: &GuestSpec, change: &DiskChange) {
         let guest = spec.id;
         let mut table = self.disks.lock();
         let disks = table.node(node);

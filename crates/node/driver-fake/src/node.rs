@@ -338,15 +338,10 @@ impl Hypervisor for FakeDriver {
         images: &dyn ImageSource,
     ) -> Result<(), DriverError> {
         self.call("reconfigure", DriverCall::Reconfigure, async {
-            self.machine.parts.lock().release(&self.node, guest.id);
-            self.machine.devices.lock().reserve(&self.node, guest.id, &guest.assignment)?;
-            for own in guest.volumes.iter().filter(|it| it.is_server_disk && *disk == DiskChange::Grow) {
-                self.machine.resize((&self.node, Some(guest.id)), &own.location(), own.gib)?;
-            }
+            self.machine.reconfigure_guest(&self.node, guest, disk)?;
             if let DiskChange::Rebuild(Some(root)) = disk {
                 self.content(root, images).await?;
             }
-            self.machine.reconfigure_disks(&self.node, guest, disk);
             retain_as.map_or(Ok(()), |owner| self.machine.retain_disk(&self.node, guest.id, owner))
         })
         .await
