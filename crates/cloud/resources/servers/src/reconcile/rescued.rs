@@ -24,17 +24,22 @@ impl Reconciler {
             let server = &found.server;
             let Some(guest) = inventory.guests.get(server.id.as_uuid()) else { continue };
             let Some(rescue) = guest.rescue.clone() else { continue };
-            let is_off = match server.state {
-                // The report that its guest has ended must still begin an outage.
-                State::Active(_) | State::Paused(_) => false,
-                State::Stopped | State::Suspended | State::Error(_) => true,
-                // A resize holds claims that only its confirmation or its revert releases.
-                State::Rescued { .. } | State::Resized { .. } | State::Lost(_) => continue,
-                State::Building | State::Shelved | State::Restoring { .. } => continue,
+            if server.state.rescue_image().is_some() {
+                continue;
+            }
+            // For a server that is shown as up, the report that its guest has ended must still begin an outage.
+            let is_off = !matches!(server.state, State::Active(_) | State::Paused(_));
+            let missed = State::Rescued { image: Box::new(describe_content(rescue.try_into()?)), is_off };
+            // A rescue has discarded the saved memory.
+            let recorded = if server.state == State::Suspended { &State::Stopped } else { &server.state };
+            let Some(state) = recorded.with_missed(missed) else {
+                // A resize holds claims until its confirmation, after which the comparison succeeds.
+                result =
+                    Err(DeferReason(format!("server {} has a rescue disk, and is {}", server.id, server.vm_state())));
+                continue;
             };
-            let state = State::Rescued { image: Box::new(describe_content(rescue.try_into()?)), is_off };
             let mut next = Server { state, updated: self.ring.world().wall(), ..server.clone() };
-            if guest.state() != GuestState::Stopped {
+            if guest.state() != GuestState::Stopped && !next.is_lost() {
                 step::apply_guest_state(&mut next, guest.state, guest.run);
             }
             result = result.and(self.commit(|reader, txn| found.replace(reader, &next, txn)).await);

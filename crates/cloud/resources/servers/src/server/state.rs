@@ -157,6 +157,20 @@ impl State {
         }
     }
 
+    /// The state after its node has revealed a rescue or a suspension. `None`: it has one on record, or a resize, or no guest.
+    pub(crate) fn with_missed(&self, missed: State) -> Option<State> {
+        match self {
+            State::Active(_) | State::Paused(_) | State::Stopped | State::Error(_) => Some(missed),
+            State::Lost(loss) if loss.prior.is_none() => {
+                // A suspended guest does not start again when it is found.
+                let desired = if missed == State::Suspended { DesiredPower::Off } else { loss.desired };
+                Some(State::Lost(Box::new(Loss { prior: Some(missed), desired, ..Loss::clone(loss) })))
+            }
+            State::Lost(_) | State::Rescued { .. } | State::Suspended | State::Resized { .. } => None,
+            State::Building | State::Shelved | State::Restoring { .. } => None,
+        }
+    }
+
     /// The state after the end of its resize or rescue, if it has one.
     pub fn to_ordinary(&self) -> State {
         match self {
