@@ -222,6 +222,8 @@ fn decode_inventory(response: agent::TakeStockResponse) -> Option<Inventory> {
         guests: response.guests.iter().map(guest).collect::<Option<_>>()?,
         disks: response.disks.iter().map(|guest| id(guest).map(GuestId::from_uuid)).collect::<Option<_>>()?,
         retained: response.retained.iter().map(|guest| id(guest).map(GuestId::from_uuid)).collect::<Option<_>>()?,
+        // An audit does not compare it.
+        suspended: Vec::new(),
         taps: response.has_taps.then_some(taps),
         networks: response
             .networks

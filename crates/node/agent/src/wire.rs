@@ -74,6 +74,7 @@ pub(crate) fn inventory(
             parts,
             has_unwritten_volumes,
             rescue,
+            is_suspended: inventory.suspended.contains(&found.guest),
         }
     };
     sent::TakeStockResponse {

@@ -24,6 +24,8 @@ pub(crate) struct NodeDisks {
     pub(crate) pre_resize: BTreeMap<GuestId, u64>,
     /// The guests that boot from a rescue disk.
     pub(crate) rescued: BTreeSet<GuestId>,
+    /// The guests that have saved memory.
+    pub(crate) suspended: BTreeSet<GuestId>,
     pub(crate) retained: BTreeMap<GuestId, RetainedDisk>,
     pub(crate) shortfall: Option<DiskShortfall>,
 }
@@ -48,6 +50,12 @@ impl DiskTable {
 
     pub(crate) fn node(&mut self, node: &str) -> &mut NodeDisks {
         self.nodes.entry(node.to_owned()).or_default()
+    }
+
+    pub(crate) fn discard_memory(&mut self, node: &str, guest: GuestId) {
+        if let Some(disks) = self.nodes.get_mut(node) {
+            disks.suspended.remove(&guest);
+        }
     }
 
     /// Adds or removes a retained disk.

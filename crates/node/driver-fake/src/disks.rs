@@ -51,6 +51,7 @@ impl FakeMachine {
         self.parts.lock().release(node, guest);
         self.disks.lock().node(node).contents.remove(&guest);
         self.disks.lock().node(node).rescued.remove(&guest);
+        self.disks.lock().discard_memory(node, guest);
         self.forget_pre_resize_disk(node, guest);
         self.firmware_states.remove(node, guest);
         self.attach_all(node, guest, &[])

@@ -179,8 +179,10 @@ impl FakeMachine {
         let found = |(guest, observed)| FoundGuest { guest, observed };
         let guests: Vec<FoundGuest> = self.guests(node).into_iter().map(found).collect();
         let networks = self.networks(node);
+        let suspended = self.disks.lock().node(node).suspended.iter().copied().collect();
         Inventory {
             disks: guests.iter().map(|found| found.guest).collect(),
+            suspended,
             guests,
             taps: Some(networks.values().flat_map(|ports| ports.iter().copied()).collect()),
             networks: networks.into_keys().collect(),

@@ -115,6 +115,8 @@ impl FakeDriver {
     }
 
     fn set(&self, guest: GuestId, to: Option<ObservedState>) -> Result<(), DriverError> {
+        // A start consumes saved memory, and a stop discards it.
+        self.machine.disks.lock().discard_memory(&self.node, guest);
         self.machine.set(&self.node, guest, to)
     }
 
@@ -326,7 +328,12 @@ impl Hypervisor for FakeDriver {
     }
 
     async fn ensure_suspended(&self, guest: GuestId) -> Result<(), DriverError> {
-        self.call("suspend", DriverCall::Stop, async { self.stop(guest) }).await
+        self.call("suspend", DriverCall::Stop, async {
+            self.stop(guest)?;
+            self.machine.disks.lock().node(&self.node).suspended.insert(guest);
+            Ok(())
+        })
+        .await
     }
 
     async fn ensure_reconfigured(

@@ -137,6 +137,13 @@ impl GuestDir {
     pub(crate) fn pre_resize_disk(&self) -> PathBuf {
         self.join("earlier.qcow2")
     }
+    pub(crate) fn saved_memory(&self) -> PathBuf {
+        self.join("memory")
+    }
+    /// Whether the guest's next process has to read its memory.
+    pub(crate) fn is_suspended(&self) -> bool {
+        self.saved_memory().exists()
+    }
     pub(crate) fn rescue_disk(&self) -> PathBuf {
         self.join("rescue.qcow2")
     }

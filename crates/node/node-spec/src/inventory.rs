@@ -34,6 +34,8 @@ pub struct Inventory {
     pub guests: Vec<FoundGuest>,
     /// Guests that have a disk.
     pub disks: Vec<GuestId>,
+    /// Guests whose next start resumes from saved memory.
+    pub suspended: Vec<GuestId>,
     /// Ports that have a tap; `None`: this driver does not use taps.
     pub taps: Option<Vec<PortId>>,
     /// Networks that are set up.

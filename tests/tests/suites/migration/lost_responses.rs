@@ -1,9 +1,9 @@
-//! A host fails during a rescue and an unconfirmed resize, is fenced, and returns with both servers.
+//! A host fails during a rescue, a suspension and an unconfirmed resize, is fenced, and returns with its servers.
 
 use std::time::Duration;
 
 use cell_tests::rig::{Rig, Shape};
-use cell_tests::{Machine, until};
+use cell_tests::{Machine, Partition, Signal, signal, until};
 use serde_json::json;
 
 use super::witness::Witness;
@@ -29,18 +29,31 @@ fn servers_keep_their_writes_after_a_fence_ends_an_action() {
 
     let resized = Witness::start(&admin, "resized", &[]);
     let rescued = Witness::start_with_load(&admin, "rescued", IGNORE_POWER_BUTTON, &[]);
+    let suspended = Witness::start(&admin, "suspended", &[]);
     let first = resized.next_report();
     resized.run_action(&json!({ "resize": { "flavorRef": "more" } }), "VERIFY_RESIZE");
     let before_failure = resized.assert_disk_intact(&first);
     let before_rescue = rescued.next_report();
+    let before_suspension = suspended.next_report();
+    // The suspension waits for this process until its response can no longer arrive.
+    let machine = Machine::of(&rig.home(node));
+    let process = machine.process(&suspended.id);
+    signal(process, Signal::STOP);
+    suspended.post_action(&json!({ "suspend": null })).is(202);
     rescued.post_action(&json!({ "rescue": null })).is(200);
     until("the node stops the guest for its rescue", SETTLED_WITHIN, || {
         let output = rescued.post_action(&json!({ "os-getConsoleOutput": {} })).body.to_string();
         if output.contains("pressed") { Ok(()) } else { Err(output) }
     });
 
+    rig.partition(node, Partition::Both);
+    signal(process, Signal::CONT);
+    until("the node has suspended the guest", SETTLED_WITHIN, || {
+        if cell_tests::has_ended(process) { Ok(()) } else { Err("its process runs".to_owned()) }
+    });
     rig.power_off(node);
-    Machine::of(&rig.home(node)).lose_power();
+    machine.lose_power();
+    rig.heal(node);
     // The command itself fails, because it leaves the servers behind.
     until("the host is fenced", SETTLED_WITHIN, || {
         let output = rig.command(control, &["node", "fence", &node.name(), "--powered-off", "--rebuild"]);
@@ -49,8 +62,13 @@ fn servers_keep_their_writes_after_a_fence_ends_an_action() {
     });
     resized.wait_idle();
     assert_eq!(rescued.wait_idle(), "ERROR");
+    assert_eq!(suspended.wait_idle(), "ACTIVE");
     rig.power_on(node);
     rig.all_nodes_up(control);
+
+    admin.reaches(&suspended.id, "SUSPENDED");
+    suspended.run_action(&json!({ "resume": null }), "ACTIVE");
+    suspended.assert_same_boot(&before_suspension);
 
     admin.reaches(&rescued.id, "RESCUE");
     rescued.wait_idle();

@@ -1,7 +1,7 @@
 //! Compares the inventory of a node that has connected with the records, and corrects these differences.
 //!
 //! - A server whose guest or root disk is missing, or whose host was removed, goes into error until they return.
-//! - A server whose guest was stopped by a command without a response is shown as stopped.
+//! - A server whose guest was stopped by a command without a response is shown as stopped, or as suspended.
 //! - A server whose guest boots from a rescue disk is shown as rescued.
 //! - A volume whose data is missing on its host gets a fault, so that its owner sees `error`. The fault ends if the data returns.
 //! - The volumes that a node has yet to write for a stopped server are written.
@@ -183,10 +183,12 @@ impl Reconciler {
         let inventory = self.inventory(node).await?;
         // First, so that an unwritten boot volume does not count as lost.
         let written = self.write_volumes(node, &inventory).await;
-        let lost = self.mark_lost_servers(&placed, &inventory).await;
+        // Before a lost server is found, and starts again. A second correction of one server needs another comparison.
         let rescued = self.record_rescues(&placed, &inventory).await;
+        let suspended = self.record_suspensions(&placed, &inventory).await;
+        let lost = self.mark_lost_servers(&placed, &inventory).await;
         let stopped = self.record_stops(node, &placed, &inventory).await;
-        written.and(lost).and(rescued).and(stopped)
+        written.and(rescued).and(suspended).and(lost).and(stopped)
     }
 
     /// A deletion can finish between a node's session request and its handling. That guest then has no record, and

@@ -215,9 +215,11 @@ impl Guests {
         let guests = self.find().await?;
         let plugged = self.net.inventory().await?;
         let disks = guests.iter().map(|found| found.guest).filter(|guest| self.layout.has_disk(*guest));
+        let suspended = guests.iter().map(|found| found.guest).filter(|id| self.layout.guest(*id).is_suspended());
         let volumes = self.storage.layout.all_volumes().context("cannot list the volumes")?;
         Ok(Inventory {
             disks: disks.collect(),
+            suspended: suspended.collect(),
             guests,
             taps: plugged.taps,
             networks: plugged.networks,

@@ -70,11 +70,11 @@ impl Guests {
             Some(incoming) if incoming.power != Power::Off => {
                 self.require_cpu(&recorded, "choose another host, or migrate the server cold")?;
             }
-            None if suspend::is_suspended(&dir) => self.require_cpu(&recorded, "reboot the server")?,
+            None if dir.is_suspended() => self.require_cpu(&recorded, "reboot the server")?,
             Some(_) | None => self.assign_cpu(spec, &wanted, &mut recorded)?,
         }
         let is_live = spec.incoming_migration().is_some_and(|incoming| incoming.power != Power::Off);
-        if !is_live && !suspend::is_suspended(&dir) {
+        if !is_live && !dir.is_suspended() {
             io::profile::assign(&mut recorded, spec, &wanted, self.boot_node())?;
             recorded.has_expansion_bridges = true;
             hardware::cd_drive::forget(&mut recorded);

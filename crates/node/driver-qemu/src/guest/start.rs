@@ -16,7 +16,7 @@ use crate::guest::firmware::{FirmwareFiles, tpm};
 use crate::guest::guests::Guests;
 use crate::guest::hardware::HardwareRecord;
 use crate::guest::io::{NFS_IO, limits};
-use crate::guest::{argv, local_disks, suspend};
+use crate::guest::{argv, local_disks};
 use crate::layout::GuestDir;
 use crate::net::NicBackend;
 
@@ -161,7 +161,7 @@ impl Start<'_> {
             key,
             rescue,
             passthrough: self.passthrough,
-            awaits_memory: spec.incoming_migration().is_some() || suspend::is_suspended(self.dir),
+            awaits_memory: spec.incoming_migration().is_some() || self.dir.is_suspended(),
         };
         // A volume that was reattached to another bus meanwhile gets a new address.
         let before = self.recorded.clone();

@@ -18,31 +18,27 @@ use qemu::{CommandError, Context, Result, Running, io_error, qmp_error, refused}
 use crate::guest::guests::Guests;
 use crate::layout::GuestDir;
 
+/// QEMU's name for the descriptor of the saved memory.
 const MEMORY: &str = "memory";
 const READ: &str = "memory.read";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Whether the guest's next process has to read its memory.
-pub(crate) fn is_suspended(dir: &GuestDir) -> bool {
-    dir.join(MEMORY).exists()
-}
-
 /// Deletes the saved memory of a stopped guest; `including_unread`: even if it could still resume from it.
 pub(crate) fn discard_memory(dir: &GuestDir, including_unread: bool) -> Result<()> {
     remove_synced(&dir.join(READ))?;
-    if including_unread { remove_synced(&dir.join(MEMORY)) } else { Ok(()) }
+    if including_unread { remove_synced(&dir.saved_memory()) } else { Ok(()) }
 }
 
 impl Guests {
     pub(crate) async fn suspend(self: &Arc<Self>, guest: GuestId) -> Result<()> {
         let dir = self.layout.guest(guest);
         let Some(running) = self.find_running(guest).await? else {
-            return if is_suspended(&dir) { Ok(()) } else { Err(refused!(ServerNotRunning, "the guest does not run")) };
+            return if dir.is_suspended() { Ok(()) } else { Err(refused!(ServerNotRunning, "the guest does not run")) };
         };
         let _unquiesced = self.quiesces.exclude_thawed(guest, &running).await?;
         // No merge may change its block nodes while QEMU deactivates them.
         let _lock = running.plugging.lock().await;
-        if !is_suspended(&dir) {
+        if !dir.is_suspended() {
             if running.has_hung_migration.load(std::sync::atomic::Ordering::Relaxed) {
                 return Err(refused!(
                     ServerNeedsRestart,
@@ -53,7 +49,7 @@ impl Guests {
             let _space = self.storage.reserve("the server's memory", size.base_memory)?;
             let written = self.write_memory(&dir, &running).await;
             if written.is_err() {
-                remove_synced(&dir.join(MEMORY).with_extension("new"))?;
+                remove_synced(&dir.saved_memory().with_extension("new"))?;
                 let _checked_next = running.restore_power(Power::Running).await;
             }
             written?;
@@ -68,7 +64,7 @@ impl Guests {
         running.execute(MigrateCancel).await.map_err(cannot)?;
         migrated(running).await.map_err(cannot)?;
         running.restore_power(Power::Paused).await.map_err(cannot)?;
-        let fresh = dir.join(MEMORY).with_extension("new");
+        let fresh = dir.saved_memory().with_extension("new");
         let file = File::create(&fresh).map_err(unwritten)?;
         let uri = pass_memory(running, file.try_clone().map_err(unwritten)?).await.map_err(cannot)?;
         running.execute(Migrate { uri }).await.map_err(cannot)?;
@@ -78,7 +74,7 @@ impl Guests {
             return Err(driver::DriverError::Refused(qemu::tool_failure("cannot write the guest's memory", why)));
         }
         off_thread("sync a guest's memory", move || file.sync_all().context("cannot write the guest's memory")).await?;
-        rename_synced(&fresh, &dir.join(MEMORY)).map_err(unwritten)
+        rename_synced(&fresh, &dir.saved_memory()).map_err(unwritten)
     }
 
     /// Resumes a guest from its saved memory, if its process was started for that.
@@ -95,16 +91,17 @@ impl Guests {
         let unread = |error: std::io::Error| {
             io_error("cannot read the guest's memory", &error).with_code(FailureCode::SavedMemoryUnreadable)
         };
-        if is_suspended(&dir) {
+        if dir.is_suspended() {
             if running.execute(QueryMigrate).await.map_err(cannot)?.status.is_none() {
-                let uri = pass_memory(running, File::open(dir.join(MEMORY)).map_err(unread)?).await.map_err(cannot)?;
+                let uri =
+                    pass_memory(running, File::open(dir.saved_memory()).map_err(unread)?).await.map_err(cannot)?;
                 running.execute(MigrateIncoming { uri }).await.map_err(cannot)?;
             }
             while running.state().await.map_err(cannot)? == RunState::Inmigrate {
                 self.world.sleep(POLL_INTERVAL).await;
             }
             self.confirm_all(guest, running).await?;
-            rename_synced(&dir.join(MEMORY), &dir.join(READ)).map_err(unread)?;
+            rename_synced(&dir.saved_memory(), &dir.join(READ)).map_err(unread)?;
         }
         if dir.join(READ).exists() {
             running.restore_power(Power::Running).await.map_err(cannot)?;

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use driver_fake::{DriverCall, Fault};
 use parking_lot::Mutex;
-use servers::VmState;
+use servers::server::{DesiredPower, Loss, State};
+use servers::{Server, VmState};
 
 use super::{SIZE, run_in};
 use crate::cell::{Answer, Cell, Size};
 use crate::churn::Oracle;
 use crate::net::Quirk;
 use crate::sweep::script::changes::test_server;
+use crate::sweep::script::stopped_rollbacks::rewrite_all;
 use crate::sweep::script::{Change, Script, cx};
 use crate::sweep::trial::wait_idle;
 
@@ -20,6 +22,7 @@ const MACHINE: usize = 0;
 /// A resize cannot leave its node.
 const ONE_NODE: Size = Size { nodes: 1, ..SIZE };
 const SETTLING: Duration = Duration::from_secs(30);
+const SUSPEND: Script = Script::Change(Change::Suspend);
 const RESCUE: Script = Script::Change(Change::Rescue);
 const UNRESCUE: Script = Script::Change(Change::Unrescue);
 const RESIZE: Script = Script::Change(Change::Resize);
@@ -82,6 +85,15 @@ impl Scenario {
         self.read_state()
     }
 
+    /// Changes the server's record as a restore of the cell does, and returns its state after its host's reboot.
+    async fn reconnect_with(&self, change: fn(&mut Server)) -> VmState {
+        self.cell.switch_off(MACHINE);
+        rewrite_all(&self.cell, change).await;
+        self.cell.switch_on(MACHINE);
+        self.cell.outside.sleep(SETTLING).await;
+        self.read_state()
+    }
+
     async fn fence(&self) {
         let node = self.node.clone();
         let answer = self.cell.ask(move |control| {
@@ -121,6 +133,13 @@ impl Scenario {
     }
 }
 
+/// Marks a running server as lost.
+fn lose(server: &mut Server) {
+    let fault = servers::server::Fault::internal("its disk is missing".into(), server.updated);
+    let loss = Loss { fault, desired: DesiredPower::Running, prior: None, is_reset: false };
+    server.state = State::Lost(Box::new(loss));
+}
+
 fn check_lost_stop(script: Script) {
     run_in(SIZE, |cell| async move {
         let scenario = Scenario::prepare(cell, script).await;
@@ -141,7 +160,44 @@ fn stop_of_a_shelve_is_recorded_when_its_node_returns() {
 
 #[test]
 fn suspension_is_recorded_when_a_fenced_node_returns() {
-    check_lost_stop(Script::Change(Change::Suspend));
+    run_in(SIZE, |cell| async move {
+        let scenario = Scenario::prepare(cell, SUSPEND).await;
+        assert_eq!(scenario.interrupt(SUSPEND, PowerLoss::AfterCommand).await, VmState::Suspended);
+        assert_eq!(scenario.complete(Script::Change(Change::Resume)).await, VmState::Active);
+    });
+}
+
+#[test]
+fn older_records_follow_a_suspension() {
+    let older: [fn(&mut Server); 2] = [|server| server.state = State::Stopped, lose];
+    for change in older {
+        run_in(SIZE, |cell| async move {
+            let scenario = Scenario::prepare(cell, Script::Change(Change::Resume)).await;
+            assert_eq!(scenario.reconnect_with(change).await, VmState::Suspended);
+        });
+    }
+}
+
+#[test]
+fn lost_server_is_found_in_its_rescue() {
+    run_in(SIZE, |cell| async move {
+        let scenario = Scenario::prepare(cell, UNRESCUE).await;
+        assert_eq!(scenario.reconnect_with(lose).await, VmState::Rescued);
+        scenario.check_unrescue().await;
+    });
+}
+
+#[test]
+fn rescue_is_recorded_after_an_older_resize_is_confirmed() {
+    run_in(SIZE, |cell| async move {
+        let scenario = Scenario::prepare(cell, UNRESCUE).await;
+        let resized = scenario.reconnect_with(|server| server.state = State::Resized { is_off: false });
+        assert_eq!(resized.await, VmState::Resized);
+        scenario.complete(Script::Change(Change::Confirm)).await;
+        scenario.cell.outside.sleep(2 * SETTLING).await;
+        assert_eq!(scenario.read_state(), VmState::Rescued);
+        scenario.check_unrescue().await;
+    });
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Records the stops whose responses were lost.
+//! Records the stops and suspensions whose responses were lost.
 //!
 //! An operation fails when its node is fenced, although the node may have stopped the guest already. That node has nothing
 //! to report when it returns: it reports only the ends that no command has caused.
@@ -12,6 +12,28 @@ use crate::server::{Server, State};
 use crate::step;
 
 impl Reconciler {
+    /// The disks of a stopped server may be reverted or detached, and its start would resume memory that predates that.
+    /// `placed` was read before `inventory`.
+    pub(super) async fn record_suspensions(
+        &self,
+        placed: &[PlacedServer],
+        inventory: &Inventory,
+    ) -> Result<(), DeferReason> {
+        let mut result = Ok(());
+        for found in placed {
+            let server = &found.server;
+            let Some(guest) = inventory.guests.get(server.id.as_uuid()) else { continue };
+            // A guest that is still up has yet to end, or is resuming.
+            let is_suspended = guest.is_suspended && guest.state() == GuestState::Stopped;
+            if is_suspended && let Some(state) = server.state.with_missed(State::Suspended) {
+                let updated = self.ring.world().wall();
+                let next = Server { state, outage: None, updated, ..server.clone() };
+                result = result.and(self.commit(|reader, txn| found.replace(reader, &next, txn)).await);
+            }
+        }
+        result
+    }
+
     /// `placed` was read before `inventory`.
     pub(super) async fn record_stops(
         &self,
@@ -19,7 +41,9 @@ impl Reconciler {
         placed: &[PlacedServer],
         inventory: &Inventory,
     ) -> Result<(), DeferReason> {
-        let is_stopped = |id: &Uuid| inventory.guests.get(id).is_some_and(|it| it.state() == GuestState::Stopped);
+        let is_stopped = |id: &Uuid| {
+            inventory.guests.get(id).is_some_and(|it| it.state() == GuestState::Stopped && !it.is_suspended)
+        };
         let differs = |found: &&PlacedServer| is_shown_as_up(&found.server) && is_stopped(found.server.id.as_uuid());
         let differing: Vec<&PlacedServer> = placed.iter().filter(differs).collect();
         if differing.is_empty() {

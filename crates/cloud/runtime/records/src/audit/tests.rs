@@ -364,8 +364,7 @@ fn node_inventory_must_match_placement() {
         disks: vec![guest(1), guest(2)],
         taps: Some(vec![tap(7), tap(8)]),
         networks: vec![NETWORK],
-        retained: Vec::new(),
-        volumes: Vec::new(),
+        ..Inventory::default()
     };
     let compared = |node: &str, inventory: &Inventory| {
         cell().state().read(|reader| compare(reader, node, inventory)).expect("all is readable")
