@@ -23,6 +23,7 @@ const MACHINE: usize = 0;
 const ONE_NODE: Size = Size { nodes: 1, ..SIZE };
 const SETTLING: Duration = Duration::from_secs(30);
 const SUSPEND: Script = Script::Change(Change::Suspend);
+const RESUME: Script = Script::Change(Change::Resume);
 const RESCUE: Script = Script::Change(Change::Rescue);
 const UNRESCUE: Script = Script::Change(Change::Unrescue);
 const RESIZE: Script = Script::Change(Change::Resize);
@@ -163,7 +164,7 @@ fn suspension_is_recorded_when_a_fenced_node_returns() {
     run_in(SIZE, |cell| async move {
         let scenario = Scenario::prepare(cell, SUSPEND).await;
         assert_eq!(scenario.interrupt(SUSPEND, PowerLoss::AfterCommand).await, VmState::Suspended);
-        assert_eq!(scenario.complete(Script::Change(Change::Resume)).await, VmState::Active);
+        assert_eq!(scenario.complete(RESUME).await, VmState::Active);
     });
 }
 
@@ -172,10 +173,23 @@ fn older_records_follow_a_suspension() {
     let older: [fn(&mut Server); 2] = [|server| server.state = State::Stopped, lose];
     for change in older {
         run_in(SIZE, |cell| async move {
-            let scenario = Scenario::prepare(cell, Script::Change(Change::Resume)).await;
+            let scenario = Scenario::prepare(cell, RESUME).await;
             assert_eq!(scenario.reconnect_with(change).await, VmState::Suspended);
         });
     }
+}
+
+#[test]
+fn suspension_is_recorded_after_an_older_resize_is_confirmed() {
+    run_in(SIZE, |cell| async move {
+        let scenario = Scenario::prepare(cell, RESUME).await;
+        let resized = scenario.reconnect_with(|server| server.state = State::Resized { is_off: true });
+        assert_eq!(resized.await, VmState::Resized);
+        scenario.complete(Script::Change(Change::Confirm)).await;
+        scenario.cell.outside.sleep(2 * SETTLING).await;
+        assert_eq!(scenario.read_state(), VmState::Suspended);
+        assert_eq!(scenario.complete(RESUME).await, VmState::Active);
+    });
 }
 
 #[test]

@@ -24,11 +24,16 @@ impl Reconciler {
             let server = &found.server;
             let Some(guest) = inventory.guests.get(server.id.as_uuid()) else { continue };
             // A guest that is still up has yet to end, or is resuming.
-            let is_suspended = guest.is_suspended && guest.state() == GuestState::Stopped;
-            if is_suspended && let Some(state) = server.state.with_missed(State::Suspended) {
+            if !guest.is_suspended || guest.state() != GuestState::Stopped {
+                continue;
+            }
+            if let Some(state) = server.state.with_missed(State::Suspended) {
                 let updated = self.ring.world().wall();
                 let next = Server { state, outage: None, updated, ..server.clone() };
                 result = result.and(self.commit(|reader, txn| found.replace(reader, &next, txn)).await);
+            } else if matches!(server.state, State::Resized { .. }) {
+                // A resize holds claims until its confirmation, after which the comparison succeeds.
+                result = Err(DeferReason(format!("server {} has saved memory, and a pending resize", server.id)));
             }
         }
         result
