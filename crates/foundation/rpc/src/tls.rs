@@ -283,11 +283,29 @@ mod tests {
     use proto::health::v1::health_service_client::HealthServiceClient;
     use telemetry::metrics::Metrics;
     use telemetry::{Cx, Ring};
+    use tokio_rustls::{TlsAcceptor, TlsConnector};
     use tonic::service::Routes;
     use world::os::OsHost;
 
     use super::*;
     use crate::{Error, Health, Limits, Peers, Server, Target};
+
+    #[tokio::test]
+    async fn peers_negotiate_x25519() {
+        let world = OsHost::world(tokio::runtime::Handle::current(), std::path::Path::new("/nonexistent"));
+        let authority = Authority::create(&world, "c.mainstay").unwrap();
+        let identity = Identity { cell: "c.mainstay".into(), role: Role::Scheduler, name: "s".into() };
+        let issued = authority.issue(&world, &identity).unwrap();
+        let credentials = Credentials::new(&issued, &authority.certificate_pem).unwrap();
+        let connector = TlsConnector::from(Arc::new(credentials.client_config().unwrap()));
+        let acceptor = TlsAcceptor::from(Arc::new(credentials.server_config().unwrap()));
+        let name = identity.server_name().try_into().unwrap();
+        let (near, far) = tokio::io::duplex(1 << 16);
+
+        let (_client, server) = tokio::try_join!(connector.connect(name, near), acceptor.accept(far)).unwrap();
+        let group = server.get_ref().1.negotiated_key_exchange_group().unwrap();
+        assert_eq!(group.name(), rustls::NamedGroup::X25519);
+    }
 
     #[tokio::test]
     async fn replaced_certificate_is_used_without_restart() {
