@@ -4,6 +4,7 @@
 //! revision that does not balance is recorded, and fails the run. So does a reservation that was usable before it had all its
 //! slots, or becomes usable again after its release has begun.
 
+use records::audit::{self, Finding};
 use recycle_bin::{BinEntry, EntryState};
 use servers::{Reservation, ReservationState, Server};
 use store::{Batch, Reader, Record, State};
@@ -39,15 +40,25 @@ impl Ledger {
                 .read(|reader| wrong_transition(reader, batch).or_else(|| find_wrong_bin_change(reader, batch)));
         }
         self.state.apply(batch);
-        if self.first.is_some() || !batch.revision.as_u64().is_multiple_of(self.stride) {
+        if self.first.is_some() {
             return;
         }
-        let findings = self.state.read(records::audit::balance);
-        if let Some(found) = findings.first() {
+        if let Some(found) = self.audit(batch) {
             let text = format!("at revision {} the accounts do not balance: {found}", batch.revision);
             self.exec.note("ledger", "WRONG", &text);
             self.first = Some(text);
         }
+    }
+
+    /// The first finding in the state after `batch`.
+    fn audit(&self, batch: &Batch) -> Option<Finding> {
+        if self.stride > 1 {
+            let is_sampled = batch.revision.as_u64().is_multiple_of(self.stride);
+            return is_sampled.then(|| self.state.read(audit::balance))?.into_iter().next();
+        }
+        // All other records were readable when they were written.
+        let damage = batch.events.iter().find_map(|event| audit::check_entry(&event.key, event.entry.as_ref()?));
+        damage.or_else(|| self.state.read(audit::check_accounts).into_iter().next())
     }
 
     /// The first revision that did not balance, and why.
@@ -119,5 +130,16 @@ mod tests {
         let first = ledger.first().expect("the second did not balance");
         assert!(first.starts_with("at revision 2 ") && first.contains("quota/used/tenant/instances"), "{first}");
         assert!(exec.lines().iter().any(|line| line.contains(first)), "it appears in the event log");
+    }
+
+    #[test]
+    fn unreadable_record_is_found_at_its_commit() {
+        let mut ledger = Ledger::new(&Exec::new(1, false));
+        let revision = Revision::ZERO.next();
+        let entry = Entry { value: Value::Record(vec![0xff].into()), created: revision, modified: revision };
+        let key = Server::key_of_text("damaged");
+        ledger.follow(&Batch { revision, events: vec![Event { key: key.clone(), entry: Some(entry) }] });
+        let first = ledger.first().expect("the record is unreadable");
+        assert!(first.contains(&key.to_string()), "{first}");
     }
 }

@@ -37,7 +37,7 @@ mod trunks;
 
 use std::collections::BTreeMap;
 
-use store::{Entry, Key, KeyRange, Reader};
+use store::{Entry, Key, KeyRange, Reader, Table};
 
 pub use account::{Account, Finding, FindingKind, Holder, Posting};
 pub use compare::{Comparison, compare, compare_pool};
@@ -53,11 +53,23 @@ pub fn accounts(reader: &Reader<'_>) -> Vec<Account> {
 
 /// All inconsistencies. A healthy cell has none, at any revision.
 pub fn balance(reader: &Reader<'_>) -> Vec<Finding> {
+    let mut findings = check_accounts(reader);
+    findings.extend(damaged(reader));
+    findings
+}
+
+/// The findings of [`balance`] that depend on more than one entry.
+pub fn check_accounts(reader: &Reader<'_>) -> Vec<Finding> {
     let mut ledger = build_ledger(reader);
     let unbalanced = ledger.accounts.values().filter_map(Account::imbalance);
     ledger.findings.extend(unbalanced);
-    ledger.findings.extend(damaged(reader));
     ledger.findings
+}
+
+/// The finding of [`balance`] for a record that cannot be read.
+pub fn check_entry(key: &Key, entry: &Entry) -> Option<Finding> {
+    let mut tables = crate::tables().filter(|table| key.as_bytes().starts_with(table.prefix.as_bytes()));
+    tables.find_map(|table| find_damage(table, key, entry))
 }
 
 /// Posts all records to their accounts, then adds the store's counters.
@@ -82,17 +94,16 @@ fn build_ledger(reader: &Reader<'_>) -> Ledger {
 
 /// All records that cannot be read.
 fn damaged(reader: &Reader<'_>) -> Vec<Finding> {
-    let entries = crate::tables().flat_map(|table| {
+    let findings = crate::tables().flat_map(|table| {
         let range = reader.range(KeyRange::prefix(table.prefix.as_bytes()));
-        range.filter_map(|(key, entry)| Some((key, (table.damage)(entry)?)))
+        range.filter_map(|(key, entry)| find_damage(table, key, entry))
     });
-    let finding = |(key, text): (&Key, String)| Finding {
-        kind: FindingKind::Damaged,
-        about: key.to_string(),
-        text,
-        behind: Vec::new(),
-    };
-    entries.map(finding).collect()
+    findings.collect()
+}
+
+fn find_damage(table: &Table, key: &Key, entry: &Entry) -> Option<Finding> {
+    let text = (table.damage)(entry)?;
+    Some(Finding { kind: FindingKind::Damaged, about: key.to_string(), text, behind: Vec::new() })
 }
 
 /// Records the store's count for an account, if `entry` is an account's counter or claim.
