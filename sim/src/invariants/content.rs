@@ -32,9 +32,13 @@ fn complaint(scene: &Scene<'_>, volume: &VolumeRecord) -> Option<String> {
         let is_destroyed = |blob: &images::BlobRef| scene.files.damage.destroyed.contains(&blob.hash);
         let is_readable =
             image.is_some_and(|(image, _)| !images::packs::blobs(scene.reader, &image).iter().any(is_destroyed));
+        // So has a snapshot to which its server was reverted. The content of that snapshot is checked like any other.
+        let snapshot = volume.awaited_snapshot().and_then(|id| scene.reader.get::<VolumeRecord>(&id).ok().flatten());
+        let has_snapshot = snapshot.is_some_and(|(snapshot, _)| snapshot.node.is_some());
         let is_lost = volume.resource_kind() == ResourceKind::Volumes
             && acknowledged > 0
             && !is_readable
+            && !has_snapshot
             && !volume.is_failed_copy;
         return is_lost.then(|| format!("{noun} {id} has given up its content {acknowledged} for nothing readable"));
     };

@@ -164,7 +164,7 @@ impl ServerBackupCase {
             }
             Self::DeleteDuringAdoption => move_next_disk(cell, oracle).await,
             Self::EjectImage => super::ask(cell, oracle, ServerAction::EjectImage).await,
-            Self::AttachBackup => attach(cell, oracle, EARLIER.to_owned()).await,
+            Self::AttachBackup => attach_to(cell, oracle, "it", EARLIER.to_owned()).await,
         }
         match self {
             Self::DeleteServer
@@ -251,7 +251,7 @@ async fn create_with_remote_volumes(cell: &Cell, oracle: &Mutex<Oracle>) {
         idle(cell).await;
         disks::ask_of(cell, oracle, server, action).await;
     }
-    attach(cell, oracle, POOL_VOLUME.to_owned()).await;
+    attach_to(cell, oracle, "it", POOL_VOLUME.to_owned()).await;
 }
 
 async fn create_with_many_volumes(cell: &Cell, oracle: &Mutex<Oracle>) {
@@ -268,7 +268,7 @@ async fn create_with_many_volumes(cell: &Cell, oracle: &Mutex<Oracle>) {
         let volume = format!("00000000-0000-4000-8000-000000000c{number:02}");
         idle(cell).await;
         disks::record(cell, (&volume, 1), None).await;
-        attach(cell, oracle, volume).await;
+        attach_to(cell, oracle, "it", volume).await;
     }
 }
 
@@ -285,8 +285,8 @@ pub(super) async fn roll_back(cell: &Cell, oracle: &Mutex<Oracle>) {
     cell.exec.note("client", "roll back", &format!("{:?}", outcome_of(&answer)));
 }
 
-async fn attach(cell: &Cell, oracle: &Mutex<Oracle>, volume: String) {
-    let Some(server) = id_of(oracle, "it") else { return };
+pub(super) async fn attach_to(cell: &Cell, oracle: &Mutex<Oracle>, name: &str, volume: String) {
+    let Some(server) = id_of(oracle, name) else { return };
     let answer = cell.ask(move |control| {
         Box::pin(async move {
             let new = NewAttachment { volume, ..NewAttachment::default() };

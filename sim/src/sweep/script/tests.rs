@@ -4,6 +4,7 @@ mod agent_restarts;
 mod hard_reboots;
 mod last_copies;
 mod lost_responses;
+mod reverts;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -37,7 +37,8 @@ pub fn delete_parts(
     }
     for (part, _) in parts.iter().filter(|(part, _)| part.server_snapshot().is_some() && image.content().is_some()) {
         if is_awaited(reader, part.id)? {
-            let needed = "a server is being reverted to it or cloned from it; delete it when that has ended";
+            let needed = "a server is being reverted to it or cloned from it; delete it when that has ended. If that \
+                          server was deleted meanwhile, first attach or delete its volumes";
             return Err(ChangeError::Status { status: "in use", needed }.into());
         }
         if coordinator::record::running(reader, &part.id.to_string()).is_some() {
