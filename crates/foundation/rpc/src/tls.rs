@@ -167,10 +167,18 @@ async fn polled_when_woken<T>(future: impl Future<Output = T>) -> T {
 #[expect(deprecated, reason = "ring has no post-quantum key exchange (docs/internals/trust.md)")]
 pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
     use rustls::crypto::ring::{default_provider, kx_group};
-    // The library prefers P-384, which is slow in ring, and every coordinator connects to every node. Our certificates
-    // have P-256 keys, so that group would add no strength.
+    // A client sends a key share for the first group. The library would begin with P-384, which is slow in ring.
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
     Arc::new(rustls::crypto::CryptoProvider { kx_groups, ..default_provider() })
+}
+
+/// The cryptography of connections to the cell's own servers.
+fn create_client_provider() -> Arc<rustls::crypto::CryptoProvider> {
+    let mut provider = Arc::unwrap_or_clone(provider());
+    // A rustls server selects P-384 whenever it is offered, whatever the order, and every coordinator connects to every
+    // node. Our certificates have P-256 keys, so that group would add no strength.
+    provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
+    Arc::new(provider)
 }
 
 impl Credentials {
@@ -241,7 +249,7 @@ impl Credentials {
 
     /// For outgoing calls: presents this process's certificate, and verifies the peer's.
     pub fn client_config(&self) -> Result<ClientConfig, TlsError> {
-        let mut config = ClientConfig::builder_with_provider(provider())
+        let mut config = ClientConfig::builder_with_provider(create_client_provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .dangerous()
             .with_custom_certificate_verifier(verify::ServerVerifier::new(self)?)
@@ -305,6 +313,7 @@ mod tests {
         let (_client, server) = tokio::try_join!(connector.connect(name, near), acceptor.accept(far)).unwrap();
         let group = server.get_ref().1.negotiated_key_exchange_group().unwrap();
         assert_eq!(group.name(), rustls::NamedGroup::X25519);
+        assert_eq!(server.get_ref().1.handshake_kind(), Some(rustls::HandshakeKind::Full), "without a retry");
     }
 
     #[tokio::test]
